@@ -10,7 +10,7 @@ from dnslb.errors import ProviderError
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.command_stamp import Stamp
 from dnslb.model.current_time import Now
-from dnslb.model.dns.readiness import ConditionResult
+from dnslb.model.dns.readiness import ConditionalWriteResult
 from dnslb.model.dns.records import (
     Capabilities,
     ExpectedRRset,
@@ -31,7 +31,7 @@ from dnslb.model.votes.health import Report
 T_co = TypeVar("T_co", covariant=True)
 
 
-class Watched(Protocol[T_co]):
+class Observable(Protocol[T_co]):
     """An observable value. A slow observer sees only the latest value and may miss earlier ones."""
 
     @property
@@ -188,11 +188,11 @@ class Operations(Protocol):
     """The running daemon's interface for the control API, the metrics and the console."""
 
     @property
-    def status(self) -> Watched[Status]:
+    def status(self) -> Observable[Status]:
         """The current status, as an observable value."""
 
     @property
-    def log(self) -> Watched[tuple[LogEntry, ...]]:
+    def log(self) -> Observable[tuple[LogEntry, ...]]:
         """The most recent event log entries, oldest first.
 
         The revision is the total number of entries written, so a reader can tell how many it
@@ -280,14 +280,14 @@ class ConditionProbe(Protocol):
     It uses a TXT record at ``name`` in place of the ownership marker. Raises `ProviderError`.
     """
 
-    async def run(self, zone: str, name: str) -> ConditionResult:
+    async def run(self, zone: str, name: str) -> ConditionalWriteResult:
         """Run the test. ``name`` must have an A record whose TTL may be changed."""
 
     async def clean(self, zone: str, name: str) -> None:
         """Remove the TXT record that `run` may have left."""
 
 
-Deliver = Callable[[Report], Awaitable[None]]
+DeliverReport = Callable[[Report], Awaitable[None]]
 """Callback that passes a health report to the controller.
 
 It yields only to the scheduler and never blocks, because the mailbox coalesces reports.
@@ -297,7 +297,7 @@ It yields only to the scheduler and never blocks, because the mailbox coalesces 
 class Source(Protocol):
     """A source of health reports: built-in checks, agents over HTTPS, or etcd."""
 
-    async def run(self, deliver: Deliver, monitors: Watched[MonitorList]) -> None:
+    async def run(self, deliver: DeliverReport, monitors: Observable[MonitorList]) -> None:
         """Pass each health report to ``deliver`` until cancelled.
 
         The source follows changes of ``monitors``, and either checks them itself or serves them to

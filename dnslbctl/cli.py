@@ -15,9 +15,9 @@ from dnslb.api.text import join_words
 PROGRAM = "dnslbctl"
 FOREVER = "forever"
 _UNITS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400}
-_NUMBER = r"[0-9]{1,9}(?:\.[0-9]{1,9})?"
-_DURATION_PART = re.compile(rf"({_NUMBER})([dhms]?)")
-_DURATION = re.compile(f"{_NUMBER}|" + "".join(f"(?:{_NUMBER}{u})?" for u in "dhms"))
+_NUMBER_RE = r"[0-9]{1,9}(?:\.[0-9]{1,9})?"
+_DURATION_PART = re.compile(rf"({_NUMBER_RE})([dhms]?)")
+_DURATION_RE = re.compile(f"{_NUMBER_RE}|" + "".join(f"(?:{_NUMBER_RE}{u})?" for u in "dhms"))
 _DURATION_S_MAX = 10 * 365 * 86400
 
 
@@ -110,7 +110,7 @@ class Invocation:
         return duration_s(self.options[option]) if option in self.options else default
 
 
-_FORMATS = ("text", "json")
+_OUTPUT_FORMATS = ("text", "json")
 OPTIONS = (
     Option(
         "--socket",
@@ -124,7 +124,7 @@ OPTIONS = (
     Option("--crt", "FILE", "client certificate", completion="files"),
     Option("--key", "FILE", "private key of the client certificate", completion="files"),
     Option("--lb", "NAME", "select only the endpoints of this load balancer", completion="names"),
-    Option("--output", "FORMAT", "output format: text (default) or json", choices=_FORMATS),
+    Option("--output", "FORMAT", "output format: text (default) or json", choices=_OUTPUT_FORMATS),
     Option("--json", "", "same as -o json"),
     Option("--timeout", "S", "timeout (default: 10 s for queries, 30 s for changes)"),
     Option(
@@ -182,7 +182,7 @@ _WAIT = Option(
     "wait until the change has propagated; exit with 1 after --timeout (default: 10 min)",
 )
 _FOR_OPTION = Option("--for", "D", "expire after this duration, such as 90, 30m or 2h")
-_FOR_FORCE = Option("--for", "D|forever", "expire after this duration, or never", required=True)
+_FORCE_EXPIRY = Option("--for", "D|forever", "expire after this duration, or never", required=True)
 
 COMMANDS = (
     CommandSpec("console", "open the interactive console (the default)", options=[_READ_ONLY]),
@@ -231,14 +231,14 @@ COMMANDS = (
         "force-up",
         "treat an endpoint as up, ignoring health checks",
         "ENDPOINT",
-        [_REASON, _FOR_FORCE],
+        [_REASON, _FORCE_EXPIRY],
         "endpoints",
     ),
     CommandSpec(
         "force-down",
         "treat an endpoint as down, ignoring health checks",
         "ENDPOINT",
-        [_REASON, _FOR_FORCE],
+        [_REASON, _FORCE_EXPIRY],
         "endpoints",
     ),
     CommandSpec(
@@ -331,7 +331,7 @@ def find_option(name: str, options: Sequence[Option]) -> Option | None:
 def parse(argv: Sequence[str]) -> Invocation:
     """Parse the arguments after the program name, raising `UsageError` if they are invalid."""
     options: dict[str, str] = {}
-    extra_args = _take_options([*argv], OPTIONS, options, "", stop=True)
+    extra_args = _extract_options([*argv], OPTIONS, options, "", stop=True)
     if "--help" in options or "--version" in options or not extra_args:
         return Invocation("", [], options)
     name, *extra_args = extra_args
@@ -345,7 +345,7 @@ def parse(argv: Sequence[str]) -> Invocation:
     if name in DELEGATED_COMMANDS:
         return Invocation(name, extra_args, options)
     allowed_options = [*spec.options, *OPTIONS]
-    arguments = _take_options(extra_args, allowed_options, options, name, stop=name == "raft")
+    arguments = _extract_options(extra_args, allowed_options, options, name, stop=name == "raft")
     if "--help" not in options:
         _resolve_output(options, name)
         check_options(Invocation(name, arguments, options))
@@ -372,9 +372,9 @@ def _resolve_output(options: dict[str, str], command: str) -> None:
     """Validate --output and replace it with --json or nothing, so that handlers test one flag."""
     if (value := options.pop("--output", None)) is None:
         return
-    if value.casefold() not in _FORMATS:
+    if value.casefold() not in _OUTPUT_FORMATS:
         raise UsageError(
-            f"--output: invalid value {value!r}; expected {' or '.join(_FORMATS)}", command
+            f"--output: invalid value {value!r}; expected {' or '.join(_OUTPUT_FORMATS)}", command
         )
     if value.casefold() == "json":
         options["--json"] = ""
@@ -382,7 +382,7 @@ def _resolve_output(options: dict[str, str], command: str) -> None:
         raise UsageError("--output text and --json cannot be combined", command)
 
 
-def _take_options(
+def _extract_options(
     argv: list[str], specs: Sequence[Option], values: dict[str, str], command: str, *, stop: bool
 ) -> list[str]:
     """Move the options in `argv` into `values`, and return the positional arguments.
@@ -399,7 +399,7 @@ def _take_options(
             if stop:
                 return [*positionals, *argv]
             continue
-        if arg.startswith("-o") and arg[2:] in _FORMATS:  # Accept -ojson, as kubectl does.
+        if arg.startswith("-o") and arg[2:] in _OUTPUT_FORMATS:  # Accept -ojson, as kubectl does.
             arg = f"-o={arg[2:]}"
         name, equals, value = arg.partition("=")
         if (option := find_option(name, specs)) is None:
@@ -488,7 +488,7 @@ def duration_s(text: str) -> float:
 
     Raises ValueError if it is malformed, zero or longer than ten years.
     """
-    match = _DURATION.fullmatch(text)
+    match = _DURATION_RE.fullmatch(text)
     seconds = sum(float(n) * _UNITS[u] for n, u in _DURATION_PART.findall(text)) if match else 0.0
     if not 0 < seconds <= _DURATION_S_MAX:
         raise ValueError(

@@ -115,7 +115,7 @@ def _arguments(cmdline: _PartialCommandLine, word: str, get: Get) -> Mapping[str
     if spec is None:
         return {} if cmdline.arguments else {spec.name: spec.text for spec in cli.COMMANDS}
     if spec.name == "raft":
-        return _raft_words(cmdline.arguments, get, dashed="-" in word)
+        return _raft_candidates(cmdline.arguments, get, dashed="-" in word)
     if spec.name in cli.DELEGATED_COMMANDS:
         return {FILES: ""}
     if len(cmdline.arguments) >= spec.args_max:
@@ -126,11 +126,11 @@ def _arguments(cmdline: _PartialCommandLine, word: str, get: Get) -> Mapping[str
     return {name: text for name, text in candidates.items() if name not in cmdline.arguments}
 
 
-def _raft_words(arguments: Sequence[str], get: Get, *, dashed: bool = False) -> dict[str, str]:
-    from dnslbctl.usage.raft_usage import COMMANDS, TEXTS, canonical_name  # noqa: PLC0415 - rare
+def _raft_candidates(arguments: Sequence[str], get: Get, *, dashed: bool = False) -> dict[str, str]:
+    from dnslbctl.usage.raft_usage import COMMANDS, HELP, canonical_name  # noqa: PLC0415 - rare
 
     if not arguments:
-        return {name.replace("_", "-") if dashed else name: text for name, text in TEXTS.items()}
+        return {name.replace("_", "-") if dashed else name: text for name, text in HELP.items()}
     command, *operands = arguments
     if command == "snapshot":
         return {"save": ""} if not operands else {FILES: ""}
@@ -147,7 +147,7 @@ def candidates_of_kind(kind: str, get: Get) -> dict[str, str]:
     if kind == "shells":
         return dict.fromkeys(SHELLS, "")
     if kind == "raft":
-        return dict.fromkeys(_raft_words((), get), "")
+        return dict.fromkeys(_raft_candidates((), get), "")
     candidates = _DAEMON_QUERIES[kind](get) if kind in _DAEMON_QUERIES else {}
     # Omit candidates with characters that are special to the shell.
     return {

@@ -37,7 +37,7 @@ IMPORT_NAMES = {
 
 
 # Loading import-linter takes longer than to look at a small house: one process loads it for all.
-LINT_EACH = """
+LINT_SCRIPT = """
 import os, sys
 from importlinter.cli import lint_imports_command
 
@@ -56,7 +56,7 @@ def broken_contracts(directories: Iterable[Path]) -> dict[str, set[str]]:
     """Name of the directory → the contracts that the packages in it break."""
     directories = list(directories)
     subprocess.run(
-        [sys.executable, "-c", LINT_EACH, *map(str, directories)],
+        [sys.executable, "-c", LINT_SCRIPT, *map(str, directories)],
         env={**os.environ, "COLUMNS": "200"},
         check=True,
     )
@@ -169,7 +169,7 @@ def test_every_contract_can_fail() -> None:
 
 
 @pytest.fixture(scope="module")
-def foreign_imports() -> dict[str, set[str]]:
+def third_party_imports() -> dict[str, set[str]]:
     """Module → what it imports that is neither the standard library nor the module's package."""
     graph = grimp.build_graph(*PACKAGES, include_external_packages=True, cache_dir=None)
     return {
@@ -204,25 +204,25 @@ def test_the_api_needs_the_standard_library_only() -> None:
 
 
 def test_the_command_line_needs_the_standard_library_and_the_api_only(
-    foreign_imports: dict[str, set[str]],
+    third_party_imports: dict[str, set[str]],
 ) -> None:
     assert_none(
         f"{module} imports {imported}"
-        for module, imports in foreign_imports.items()
+        for module, imports in third_party_imports.items()
         if _is_within(module, "dnslbctl") and not _is_within(module, "dnslbctl.console")
         for imported in imports
         if not _is_within(imported, "dnslb.api")
     )
 
 
-def test_dependencies_are_declared_and_used(foreign_imports: dict[str, set[str]]) -> None:
+def test_dependencies_are_declared_and_used(third_party_imports: dict[str, set[str]]) -> None:
     project = PYPROJECT["project"]
     extras = project["optional-dependencies"]
     required_names = _import_names(project["dependencies"])
     declared_names = required_names | _import_names(
         requirement for extra in extras if extra != "tests" for requirement in extras[extra]
     )
-    used_names = {_package(name) for imports in foreign_imports.values() for name in imports}
+    used_names = {_package(name) for imports in third_party_imports.values() for name in imports}
     assert_none(
         f"{name} is imported, but not declared"
         for name in used_names - declared_names - {*PACKAGES}
@@ -373,7 +373,7 @@ def assert_none(offenders: Iterable[str]) -> None:
 
 
 # `dnslbctl` is another process and sees of dnslb only the API: its time-outs need a clock.
-CLOCKS = {
+ALLOWED_CLOCK_READS = {
     "dnslbctl/client.py": frozenset({"time.monotonic"}),
     "dnslbctl/console/app.py": frozenset({"time.monotonic"}),
     "dnslbctl/raft/admin.py": frozenset({"time.strftime"}),
@@ -381,24 +381,24 @@ CLOCKS = {
 }
 
 
-def offences(source: Source) -> Iterator[str]:
+def violations(source: Source) -> Iterator[str]:
     yield from tidy.postponed_work(source)
     yield from tidy.build_path(source)
     if not source.path.endswith(".py"):
         return
     yield from tidy.long_line(source)
-    yield from tidy.unwritten_code(source)
+    yield from tidy.unimplemented_code(source)
     yield from tidy.long_function(source)
     yield from tidy.imported_test_module(source)
     if source.path.partition("/")[0] in PACKAGES:
         yield from tidy.missing_header(source)
         if source.path != "dnslb/net/clock.py":
-            yield from tidy.clock_reads(source, CLOCKS.get(source.path, frozenset()))
+            yield from tidy.clock_reads(source, ALLOWED_CLOCK_READS.get(source.path, frozenset()))
 
 
 def test_every_file_is_tidy() -> None:
     """One test applies all rules, because parsing the files takes longer than checking them."""
-    assert_none(offence for source in tidy.sources() for offence in offences(source))
+    assert_none(offence for source in tidy.sources() for offence in violations(source))
 
 
 def test_top_level_init_files_contain_only_the_same_version() -> None:
@@ -409,7 +409,7 @@ def test_top_level_init_files_contain_only_the_same_version() -> None:
 
 
 def test_no_file_has_a_vague_name() -> None:
-    assert_none(path for path in tidy.project_files() if tidy.vague_name(path))
+    assert_none(path for path in tidy.project_files() if tidy.has_vague_name(path))
 
 
 def test_repository_root_has_only_the_expected_entries() -> None:

@@ -15,10 +15,12 @@ from tests.tidy import ROOT
 DOCUMENTS = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")])
 SOURCES = sorted(path for top in ("dnslb", "dnslbctl") for path in (ROOT / top).rglob("*.py"))
 PYTHON_FILES = [*SOURCES, *(ROOT / "tests").rglob("*.py"), *(ROOT / "docs").rglob("*.py")]
-STAGES = "|".join(p.name for p in (ROOT / "dnslb").iterdir() if p.is_dir() and p.name[0] != "_")
+SUBPACKAGE_PATTERN = "|".join(
+    p.name for p in (ROOT / "dnslb").iterdir() if p.is_dir() and p.name[0] != "_"
+)
 CODE = re.compile(r"`([^`\n]+)`")
-PATH = re.compile(rf"[\w/]*\w\.py|(?:dnslb|dnslbctl|{STAGES})(?:/\w+)+")
-CLASS = re.compile(r"(?P<name>(?:[A-Z][a-z0-9]+)+)(?:\.(?P<member>\w+))?")
+PATH = re.compile(rf"[\w/]*\w\.py|(?:dnslb|dnslbctl|{SUBPACKAGE_PATTERN})(?:/\w+)+")
+CLASS_REFERENCE = re.compile(r"(?P<name>(?:[A-Z][a-z0-9]+)+)(?:\.(?P<member>\w+))?")
 MODULE = re.compile(r"dnslb(?:ctl)?(?:\.\w+)+")
 EXTERNAL_NAMES = {
     *("Expires", "Healthy", "Port", "Time"),  # the Go programs' JSON
@@ -34,7 +36,7 @@ RULES = set(
 
 
 @cache
-def path_endings() -> set[str]:
+def path_suffixes() -> set[str]:
     """Return each ending of the paths of Python files and directories."""
     files = [path.relative_to(ROOT) for path in PYTHON_FILES]
     paths = {path.parts for file in files for path in (file, *file.parents)}
@@ -42,7 +44,7 @@ def path_endings() -> set[str]:
 
 
 @cache
-def classes() -> dict[str, str]:
+def class_sources() -> dict[str, str]:
     """Return the source text of the source's classes and type aliases, by name."""
     sources = defaultdict(str)
     for path in SOURCES:
@@ -54,9 +56,11 @@ def classes() -> dict[str, str]:
 
 
 def class_exists(name: str, member: str | None) -> bool:
-    if name not in classes():
+    if name not in class_sources():
         return hasattr(builtins, name)
-    return member is None or bool(re.search(rf"(def |self\.|\n    ){member}\b", classes()[name]))
+    return member is None or bool(
+        re.search(rf"(def |self\.|\n    ){member}\b", class_sources()[name])
+    )
 
 
 def module_exists(dotted_name: str) -> bool:
@@ -73,8 +77,8 @@ def module_exists(dotted_name: str) -> bool:
 
 def missing_from_page(text: str) -> list[str]:
     code_spans = CODE.findall(text)
-    missing = [word for word in code_spans if PATH.fullmatch(word) and word not in path_endings()]
-    class_matches = filter(None, map(CLASS.fullmatch, code_spans))
+    missing = [word for word in code_spans if PATH.fullmatch(word) and word not in path_suffixes()]
+    class_matches = filter(None, map(CLASS_REFERENCE.fullmatch, code_spans))
     missing += [
         match[0] for match in class_matches if not class_exists(match["name"], match["member"])
     ]

@@ -16,9 +16,9 @@ from tests.tidy import ROOT
 
 DOCUMENTS = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")])
 TESTS = {path: path.read_text() for path in (ROOT / "tests").rglob("test_*.py")}
-LINK = re.compile(r"\]\(([^)#:\s]+)(?:#[^)]*)?\)")
+LINK_PATTERN = re.compile(r"\]\(([^)#:\s]+)(?:#[^)]*)?\)")
 CODE = re.compile(r"`([^`\n]+)`")
-METRIC = re.compile(r"(?:dnslb|etcdcontroller|dnscontroller)_[a-z_]*[a-z]")
+METRIC_PATTERN = re.compile(r"(?:dnslb|etcdcontroller|dnscontroller)_[a-z_]*[a-z]")
 
 
 def ids(path: Path) -> str:
@@ -27,7 +27,7 @@ def ids(path: Path) -> str:
 
 @pytest.mark.parametrize("document", DOCUMENTS, ids=ids)
 def test_link_targets_exist(document: Path) -> None:
-    links = LINK.findall(document.read_text())
+    links = LINK_PATTERN.findall(document.read_text())
     assert [link for link in links if not (document.parent / link).exists()] == []
 
 
@@ -54,7 +54,7 @@ def test_referenced_paths_tests_and_metrics_exist(document: Path) -> None:
     code_spans = CODE.findall(document.read_text())
     paths = [word for word in code_spans if re.fullmatch(r"tests/[\w/.*]+", word)]
     tests = [word for word in code_spans if re.fullmatch(r"test_\w+(\.py)?", word)]
-    metrics = [word for word in code_spans if METRIC.fullmatch(word)]
+    metrics = [word for word in code_spans if METRIC_PATTERN.fullmatch(word)]
     missing = [path for path in paths if not any(ROOT.glob(path.rstrip("/")))]
     missing += [test for test in tests if not is_test(test)]
     missing += [metric for metric in metrics if f"`{metric}`" not in metrics_page]
@@ -88,6 +88,6 @@ def test_the_readme_or_the_index_links_to_every_page() -> None:
     linked_pages = {
         (page.parent / link).resolve()
         for page in (readme, index)
-        for link in LINK.findall(page.read_text())
+        for link in LINK_PATTERN.findall(page.read_text())
     }
     assert [ids(page) for page in DOCUMENTS if page.resolve() not in linked_pages | {readme}] == []

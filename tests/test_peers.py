@@ -13,8 +13,8 @@ import dns.rcode
 import dns.rrset
 import pytest
 
-from tests.bench.side_by_side.endpoints import CLOSED, KILLED, SILENT
-from tests.bench.side_by_side.figures import Figures, as_markdown, rows
+from tests.bench.side_by_side.endpoints import CLOSED_LISTENER, KILLED_PROCESS, UNREACHABLE_HOST
+from tests.bench.side_by_side.figures import Measurements, as_markdown, rows
 from tests.bench.side_by_side.observer import (
     MalformedResponse,
     Observer,
@@ -89,8 +89,8 @@ def test_undetected_failure_is_not_counted_as_a_recovery() -> None:
 
 
 def test_performance_page_has_every_row_of_the_benchmark_table() -> None:
-    figures = Figures(failures=1, restart=[(0.0, 0.0, 0.0)], cores=[0.1], resident_mb=[80])
-    for kind in (KILLED, CLOSED, SILENT):
+    figures = Measurements(failures=1, restart=[(0.0, 0.0, 0.0)], cores=[0.1], resident_mb=[80])
+    for kind in (KILLED_PROCESS, CLOSED_LISTENER, UNREACHABLE_HOST):
         figures.withdrawal_times_s[kind].append(0.5)
     table = as_markdown(list(rows({"dnslb + BIND": figures.to_json()})))
     page = (ROOT / "docs/reference/performance.md").read_text()

@@ -11,12 +11,12 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[1]
-SIMULATED = """\
+SIMULATED_APT_OUTPUT = """\
 Inst systemd [252.38-1~deb12u1] (252.39-1~deb12u2 Debian:12.15/oldstable [amd64])
 Inst python3-venv (3.11.2-1+b1 Debian:12.15/oldstable [amd64])
 """
 PYTHON = sys.executable
-BARE = f"""\
+BARE_PYTHON_SCRIPT = f"""\
 # Its environments use ours, and installing takes no time.
 case "$*" in
     "-m venv "*) mkdir -p "$4/bin" && cp "$0" "$4/bin/python" ;;
@@ -26,27 +26,27 @@ esac
 """
 
 
-class Machine:
+class FakeMachine:
     """A fake machine on which the user is root, and whose packages can be listed but not
     changed.
     """
 
     def __init__(self, directory: Path) -> None:
         self.calls = directory / "calls"
-        self.environment = directory / "venv"
+        self.venv_dir = directory / "venv"
         self.upgrades = directory / "upgrades"
-        self._programs = directory / "bin"
-        self._programs.mkdir()
+        self._bin_dir = directory / "bin"
+        self._bin_dir.mkdir()
         self.calls.touch()
         self.upgrades.touch()
         self.add_program("id", "echo 0")
         simulate_script = f'case " $* " in *" -s "*) cat {self.upgrades};; esac'
         self.add_program("apt-get", f'echo "$*" >> {self.calls}\n{simulate_script}')
         self.add_program("without-venv", f'case $2 in *venv*) exit 1;; esac; exec {PYTHON} "$@"')
-        self.add_program("bare", BARE)
+        self.add_program("bare", BARE_PYTHON_SCRIPT)
 
     def add_program(self, name: str, text: str) -> None:
-        program = self._programs / name
+        program = self._bin_dir / name
         program.write_text(f"#!/bin/sh\n{text}\n")
         program.chmod(0o755)
 
@@ -54,8 +54,8 @@ class Machine:
         self, *arguments: str, root: Path = ROOT, **environ: str
     ) -> subprocess.CompletedProcess[str]:
         base_env = {
-            "PATH": f"{self._programs}:{os.environ['PATH']}",
-            "DNSLB_TEST_VENV": str(self.environment),
+            "PATH": f"{self._bin_dir}:{os.environ['PATH']}",
+            "DNSLB_TEST_VENV": str(self.venv_dir),
             "DNSLB_TEST_PYTHON": "without-venv",
             "DNSLB_REQUIRE_REAL": "",
         }
@@ -74,33 +74,33 @@ class Machine:
 
 
 @pytest.fixture
-def machine(tmp_path: Path) -> Machine:
-    return Machine(tmp_path)
+def machine(tmp_path: Path) -> FakeMachine:
+    return FakeMachine(tmp_path)
 
 
 @pytest.mark.parametrize("argument", ["-h", "--help"])
-def test_help_is_shown_and_nothing_else_is_done(machine: Machine, argument: str) -> None:
+def test_help_is_shown_and_nothing_else_is_done(machine: FakeMachine, argument: str) -> None:
     result = machine.run("--long", argument)
     assert (result.returncode, result.stderr) == (0, "")
     assert result.stdout.startswith("tests/run [")
     assert "--newest" in result.stdout
     assert machine.calls.read_text() == ""
-    assert not machine.environment.exists()
+    assert not machine.venv_dir.exists()
 
 
 @pytest.mark.parametrize("path", ["tests/nope", "tests/test_run.py/x", "tests/nope.py::test_it"])
-def test_a_path_that_does_not_exist_is_refused_first(machine: Machine, path: str) -> None:
+def test_a_path_that_does_not_exist_is_refused_first(machine: FakeMachine, path: str) -> None:
     result = machine.run("--long", "-k", "what is/no path", "tests/test_run.py::test_it", path)
     assert result.returncode != 0
     assert result.stdout == ""
     assert result.stderr.startswith(f"tests/run: there is no {path.partition('::')[0]} ")
     assert result.stderr.count("\n") == 1
     assert machine.calls.read_text() == ""
-    assert not machine.environment.exists()
+    assert not machine.venv_dir.exists()
 
 
 def test_an_option_that_pytest_does_not_know_is_refused_before_anything_is_installed(
-    machine: Machine,
+    machine: FakeMachine,
 ) -> None:
     result = machine.run("--lnog", DNSLB_TEST_PYTHON="bare")
     assert result.returncode != 0
@@ -110,22 +110,22 @@ def test_an_option_that_pytest_does_not_know_is_refused_before_anything_is_insta
     assert machine.calls.read_text() == ""
 
 
-def test_installed_packages_are_not_upgraded(machine: Machine) -> None:
-    machine.upgrades.write_text(SIMULATED)
+def test_installed_packages_are_not_upgraded(machine: FakeMachine) -> None:
+    machine.upgrades.write_text(SIMULATED_APT_OUTPUT)
     result = machine.run("tests/test_run.py")
     assert result.returncode != 0
     assert "upgrade systemd" in result.stderr
     assert machine.install_calls == []
     machine.run("tests/test_run.py", DNSLB_REQUIRE_REAL="1")
     assert len(machine.install_calls) == 1
-    machine.upgrades.write_text(SIMULATED.partition("\n")[2])
+    machine.upgrades.write_text(SIMULATED_APT_OUTPUT.partition("\n")[2])
     machine.run("tests/test_run.py")
     assert [call.split()[-1] for call in machine.install_calls] == ["python3-venv"] * 2
 
 
 @pytest.mark.parametrize(("options", "extra"), [([], []), (["--long"], ["slow"])])
 def test_declared_packages_are_installed_if_a_program_is_missing(
-    machine: Machine, tmp_path: Path, options: list[str], extra: list[str]
+    machine: FakeMachine, tmp_path: Path, options: list[str], extra: list[str]
 ) -> None:
     (tests := tmp_path / "tests").mkdir()
     shutil.copy(ROOT / "tests/run", tests)
@@ -138,14 +138,14 @@ def test_declared_packages_are_installed_if_a_program_is_missing(
     )
     for program in ("python", "ruff", "mypy", "lint-imports"):
         machine.add_program(program, 'echo "$*"')
-    (machine.environment / "bin").mkdir(parents=True)
-    shutil.copy(tmp_path / "bin/python", machine.environment / "bin")
+    (machine.venv_dir / "bin").mkdir(parents=True)
+    shutil.copy(tmp_path / "bin/python", machine.venv_dir / "bin")
     result = machine.run(*options, root=tmp_path, DNSLB_TEST_PYTHON="python")
     assert [call.split()[-1] for call in machine.install_calls] == ["partial", "library", *extra]
     assert "--durations=15" in result.stdout
 
 
-def test_quick_run_installs_no_system_package_even_as_root(machine: Machine) -> None:
+def test_quick_run_installs_no_system_package_even_as_root(machine: FakeMachine) -> None:
     result = machine.run("--quick", DNSLB_REQUIRE_REAL="1")
     assert "install the package python3-venv" in result.stderr
     assert machine.calls.read_text() == ""

@@ -12,7 +12,7 @@ import pytest
 from tests.programs import PROGRAMS, Program, needs_program, require_program
 from tests.skip_ledger import Allowance, MalformedAllowance, parse_allowances
 
-LEDGER = Path(__file__).with_name("skip_ledger.py")
+LEDGER_PLUGIN = Path(__file__).with_name("skip_ledger.py")
 SKIPPING_TESTS = """
 import pytest
 
@@ -54,7 +54,7 @@ def tests(tmp_path: Path) -> Path:
     (tmp_path / "pytest.ini").write_text("[pytest]\ntestpaths = tests\n")
     directory = tmp_path / "tests"
     directory.mkdir()
-    (directory / "conftest.py").write_text(LEDGER.read_text())
+    (directory / "conftest.py").write_text(LEDGER_PLUGIN.read_text())
     return directory
 
 
@@ -155,4 +155,4 @@ def test_malformed_allowance_lines_are_rejected(line: str) -> None:
 
 
 def test_allowed_skips_file_is_valid() -> None:
-    parse_allowances(LEDGER.with_name("allowed-skips").read_text())
+    parse_allowances(LEDGER_PLUGIN.with_name("allowed-skips").read_text())

@@ -7,7 +7,7 @@ import pytest
 from tests import tidy
 from tests.tidy import Source
 
-OFFENCE = "FIX" + "ME"
+FORBIDDEN_MARKER = "FIX" + "ME"
 
 
 def clock(text: str, *allowed: str) -> list[str]:
@@ -82,11 +82,11 @@ def test_long_functions_and_lines_are_flagged() -> None:
 
 
 def test_postponed_work_markers_and_stubs_are_flagged() -> None:
-    assert list(tidy.postponed_work(Source("a.py", f"x = 1  # {OFFENCE}: later"))) == [
-        f"a.py:1: {OFFENCE}"
+    assert list(tidy.postponed_work(Source("a.py", f"x = 1  # {FORBIDDEN_MARKER}: later"))) == [
+        f"a.py:1: {FORBIDDEN_MARKER}"
     ]
     assert not list(tidy.postponed_work(Source("a.py", "mktemp = 'dnslb.XXXXXX'")))
-    assert list(tidy.unwritten_code(Source("a.py", "raise " + tidy.NOT_WRITTEN)))
+    assert list(tidy.unimplemented_code(Source("a.py", "raise " + tidy.UNIMPLEMENTED_MARKER)))
 
 
 @pytest.mark.parametrize("prefix", ["/home", "/root", "/work", "/Users"])
@@ -108,7 +108,7 @@ def test_build_machine_paths_are_flagged(prefix: str) -> None:
     ],
 )
 def test_vague_file_names_are_flagged(path: str, is_vague: bool) -> None:
-    assert tidy.vague_name(path) is is_vague
+    assert tidy.has_vague_name(path) is is_vague
 
 
 @pytest.mark.parametrize(

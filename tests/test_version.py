@@ -14,7 +14,7 @@ from dnslb import __version__
 from tests.tidy import ROOT
 
 VERSION = r"(\d+\.\d+\.\d+)"
-COPIES = {
+VERSION_LOCATIONS = {
     "dnslbctl/__init__.py": rf'__version__ = "{VERSION}"',
     "docs/deploy/helm/dnslb/Chart.yaml": rf"(?m)^(?:version|appVersion): {VERSION}",
     "docs/deploy/kubernetes/*/kustomization.yaml": rf"newTag: {VERSION}",
@@ -25,12 +25,12 @@ COPIES = {
 """For each glob of files, the pattern of the places that name the current release."""
 
 
-@pytest.mark.parametrize("files", COPIES)
+@pytest.mark.parametrize("files", VERSION_LOCATIONS)
 def test_copies_of_the_version_match_the_source(files: str) -> None:
     versions = [
         (path.relative_to(ROOT).as_posix(), version)
         for path in ROOT.glob(files)
-        for version in re.findall(COPIES[files], path.read_text())
+        for version in re.findall(VERSION_LOCATIONS[files], path.read_text())
     ]
     assert versions
     assert [copy for copy in versions if copy[1] != __version__] == []

@@ -23,8 +23,8 @@ COLUMNS_MAX = 100
 # Spelled in halves, so that this file does not offend against itself.
 _MARKER_HALVES = (("TO", "DO"), ("FIX", "ME"), ("X", "XX"), ("HA", "CK"))
 POSTPONED_MARKER = re.compile("|".join(rf"\b{a}{b}\b" for a, b in _MARKER_HALVES))
-_HEAD = re.compile(r"^ *(class|(?:async )?def|@)\b", re.MULTILINE)
-NOT_WRITTEN = "NotImplemented" + "Error"
+_DEFINITION_START = re.compile(r"^ *(class|(?:async )?def|@)\b", re.MULTILINE)
+UNIMPLEMENTED_MARKER = "NotImplemented" + "Error"
 # Roots below which developers and build machines keep checkouts; no installed system has them.
 BUILD_PATH = re.compile(r"/(?<![\w.~-]/)(?:home|root|work|workspace|Users|github)/[\w.]")
 VAGUE_NAME = re.compile(r"manager|utils?(?![a-z])|helpers?(?![a-z])|common(?![a-z])")
@@ -35,7 +35,7 @@ _CLOCK_WORD = re.compile(
     re.MULTILINE,
 )
 # Of `time` only this reads no clock; gmtime and the like read one when called without arguments.
-CLOCKLESS_TIME = frozenset({"sleep", "struct_time"})
+NON_CLOCK_TIME_NAMES = frozenset({"sleep", "struct_time"})
 CLOCK_READERS = frozenset(
     f"{module}.{name}"
     for module, names in {
@@ -123,7 +123,7 @@ def _may_have_long_function(source: Source) -> bool:
     This avoids parsing the file, which takes a hundred times as long.
     """
     open_defs: list[tuple[int, int]] = []
-    heads = [(m.start(1) - m.start(), m.start()) for m in _HEAD.finditer(source.text)]
+    heads = [(m.start(1) - m.start(), m.start()) for m in _DEFINITION_START.finditer(source.text)]
     heads.append((0, len(source.text)))
     for depth, offset in heads:
         while open_defs and open_defs[-1][0] >= depth:
@@ -144,15 +144,15 @@ def postponed_work(source: Source) -> Iterator[str]:
     yield from _matching_lines(source, POSTPONED_MARKER)
 
 
-def unwritten_code(source: Source) -> Iterator[str]:
-    yield from _matching_lines(source, re.compile(NOT_WRITTEN))
+def unimplemented_code(source: Source) -> Iterator[str]:
+    yield from _matching_lines(source, re.compile(UNIMPLEMENTED_MARKER))
 
 
 def build_path(source: Source) -> Iterator[str]:
     yield from _matching_lines(source, BUILD_PATH)
 
 
-def vague_name(path: str) -> bool:
+def has_vague_name(path: str) -> bool:
     return VAGUE_NAME.search(Path(path).name.lower()) is not None
 
 
@@ -187,7 +187,7 @@ def imported_test_module(source: Source) -> Iterator[str]:
 
 def _reads_clock(name: str) -> bool:
     module, _, attribute = name.rpartition(".")
-    return name in CLOCK_READERS or (module == "time" and attribute not in CLOCKLESS_TIME)
+    return name in CLOCK_READERS or (module == "time" and attribute not in NON_CLOCK_TIME_NAMES)
 
 
 def _imported_names(tree: ast.Module) -> dict[str, str]:

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from typing import assert_never
 
 from dnslb.api.text import and_more
-from dnslb.model.balancers.auto_checks import UNKNOWN_HERE, DetectionResult
+from dnslb.model.balancers.auto_checks import BAD_HOST_CODES, DetectionResult
 from dnslb.model.checks.check_failure_reason import Cause
 
 _FAILURES_SHOWN_MAX = 3
@@ -69,7 +69,7 @@ def detection_failure_advice(results: Iterable[DetectionResult]) -> str:
             return cause_advice(result.cause)
     kinds = {result.problem.kind for result in results if result.problem is not None}
     statuses = {item.status or (item.problem.status if item.problem else 0) for item in results}
-    if statuses & UNKNOWN_HERE:
+    if statuses & BAD_HOST_CODES:
         return (
             "if the servers do not know this host name, add it to their configuration or set "
             "host-header; if they reject only this path, set path to a page that works"

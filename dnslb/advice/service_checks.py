@@ -6,7 +6,7 @@ POSTGRES_POOLER_ADVICE = (
     "check that logs in and runs a query, or Patroni's API; docs/guides/recipes.md shows both"
 )
 """What ``dnslb init`` and ``dnslb check`` print about a ``postgres`` check of a pooler."""
-MYSQL_ACCOUNT = (
+MYSQL_LOGIN_ADVICE = (
     "if the check has no account, create one without password or privileges: CREATE USER "
     "dnslb@'AGENT_ADDRESS'. If it has one, the server may require TLS, which only an exec check "
     "can use; see the example in docs/guides/recipes.md"

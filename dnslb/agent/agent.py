@@ -33,13 +33,13 @@ from dnslb.sources.receiver.codec import (
     FORCE_RECHECK,
     SEND_REPORT,
     FetchedMonitorList,
-    read_monitors,
+    parse_monitors,
     write_statuses,
 )
 
 T = TypeVar("T")
 NEVER = math.inf
-BACKOFF = Backoff(first_s=0.5, max_s=10.0)
+BACKOFF = Backoff(initial_s=0.5, max_s=10.0)
 PROBLEMS_NAMED_MAX = 5
 INLINE_PARSE_BYTES_MAX = 64 * 1024
 """A larger monitor list is parsed in a thread, so that checks keep running."""
@@ -116,7 +116,7 @@ class UpstreamSession:
         if response == self._list_response:
             return False
         parse_list = partial(
-            read_monitors, response.body, is_rich=response.is_rich, interval_s=self._interval_s
+            parse_monitors, response.body, is_rich=response.is_rich, interval_s=self._interval_s
         )
         try:
             if len(response.body) <= INLINE_PARSE_BYTES_MAX:
@@ -175,7 +175,7 @@ class UpstreamSession:
         indices: list[int | None] = []
         if report is not None:
             view = self._votes_for_upstream(fetched_list, report)
-            indices = self._indices(fetched_list, report)
+            indices = self._report_indices(fetched_list, report)
         posted_votes = self._posted
         changes = set()
         if posted_votes is not None and posted_votes.votes != view.votes:
@@ -220,7 +220,7 @@ class UpstreamSession:
         if report.monitors is announced.monitors:
             suspect_indices = [i for i in reasons if votes[i] == UP] if announced.is_rich else ()
             return _UpstreamVotes(votes, report.complete, frozenset(suspect_indices))
-        index = self._indices(announced, report)
+        index = self._report_indices(announced, report)
         suspects = {j for j in reasons if votes[j] == UP} if announced.is_rich else set()
         return _UpstreamVotes(
             bytes([UNKNOWN if j is None else votes[j] for j in index]),
@@ -228,7 +228,7 @@ class UpstreamSession:
             frozenset(i for i, j in enumerate(index) if j in suspects) if suspects else frozenset(),
         )
 
-    def _indices(self, announced: FetchedMonitorList, report: Report) -> list[int | None]:
+    def _report_indices(self, announced: FetchedMonitorList, report: Report) -> list[int | None]:
         """Return the index in ``report`` of each monitor in the upstream's list; None if absent."""
         cache = self._index_cache
         if cache is None or cache[0] is not report.monitors or cache[1] is not announced.monitors:
@@ -238,11 +238,11 @@ class UpstreamSession:
         return cache[2]
 
 
-Resolve = Callable[[str], Awaitable[Sequence[str]]]
-"""A function that resolves a host name to its addresses, or raises `NotResolved`."""
+HostResolver = Callable[[str], Awaitable[Sequence[str]]]
+"""A function that resolves a host name to its addresses, or raises `ResolutionError`."""
 ADDRESSES_MAX = 16
 """The most addresses used per host name. Those already in use take precedence over new ones."""
-ABSENCES_MAX = 30
+MISSED_LOOKUPS_MAX = 30
 """The number of consecutive lookups that must omit a working address before it is dropped.
 
 Some DNS servers return only a subset of the addresses in each response.
@@ -250,22 +250,22 @@ Some DNS servers return only a subset of the addresses in each response.
 RESOLVE_INTERVAL_S = 10.0
 """The interval between lookups; short enough to find a replica's new address before reports expire.
 """
-RESOLVE_GAP_S = 1.0
+LOOKUP_INTERVAL_S_MIN = 1.0
 """The minimum time between two lookups, however often upstreams fail."""
 
 
-class NotResolved(SourceError):
+class ResolutionError(SourceError):
     """A host name could not be resolved. The message gives the reason, but not the name."""
 
 
-async def addresses_of(host: str) -> tuple[str, ...]:
+async def resolve_host(host: str) -> tuple[str, ...]:
     """Resolve ``host`` with the system resolver, and return its distinct addresses in order."""
     try:
         address_infos = await trio.socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
     except OSError as error:
-        raise NotResolved((error.strerror or str(error)).lower()) from error
+        raise ResolutionError((error.strerror or str(error)).lower()) from error
     except UnicodeError as error:
-        raise NotResolved("not a valid host name") from error
+        raise ResolutionError("not a valid host name") from error
     return tuple(dict.fromkeys(str(sockaddr[0]) for *_, sockaddr in address_infos))
 
 
@@ -273,7 +273,7 @@ class ResolvedUpstream:
     """Maintains an `UpstreamSession` to every address of one upstream URL, for upstream mode "all".
 
     For example, a headless Kubernetes service has one address per replica. An address is dropped
-    only when lookups omit it: twice in a row if its session is failing, otherwise `ABSENCES_MAX`
+    only when lookups omit it: twice in a row if its session is failing, otherwise `MISSED_LOOKUPS_MAX`
     times. ``open_session`` creates the session for an address; this class closes it.
     """
 
@@ -282,7 +282,7 @@ class ResolvedUpstream:
         url: str,
         open_session: Callable[[str], UpstreamSession],
         *,
-        resolve: Resolve = addresses_of,
+        resolve: HostResolver = resolve_host,
         jitter: Callable[[], float] = random.random,
     ) -> None:
         self.url = url
@@ -291,8 +291,8 @@ class ResolvedUpstream:
         self._resolve = resolve
         self._jitter = jitter
         self._sessions: dict[str, UpstreamSession] = {}
-        self._scopes: dict[str, trio.CancelScope] = {}
-        self._absences: dict[str, int] = {}
+        self._cancel_scopes: dict[str, trio.CancelScope] = {}
+        self._missed_lookups: dict[str, int] = {}
         self._skipped_count = 0
         self._failure: str | None = None
         self._lookup_requested = trio.Event()
@@ -328,7 +328,7 @@ class ResolvedUpstream:
                 self._lookup_requested = trio.Event()
                 try:
                     addresses = await self._resolve(self._host)
-                except NotResolved as error:
+                except ResolutionError as error:
                     failures += 1
                     self._note_failure(error)
                 else:
@@ -339,8 +339,8 @@ class ResolvedUpstream:
                 if failures and not self._sessions:
                     await trio.sleep(BACKOFF.delay_s(failures, self._jitter()))
                     continue
-                await trio.sleep(RESOLVE_GAP_S)
-                with trio.move_on_after(RESOLVE_INTERVAL_S - RESOLVE_GAP_S):
+                await trio.sleep(LOOKUP_INTERVAL_S_MIN)
+                with trio.move_on_after(RESOLVE_INTERVAL_S - LOOKUP_INTERVAL_S_MIN):
                     await self._lookup_requested.wait()
 
     async def _run_session(
@@ -348,7 +348,7 @@ class ResolvedUpstream:
     ) -> None:
         session = self._sessions[address]
         try:
-            with self._scopes[address]:
+            with self._cancel_scopes[address]:
                 await serve(session)
         finally:
             await session.upstream.aclose()
@@ -357,21 +357,21 @@ class ResolvedUpstream:
         """Close the sessions of vanished addresses, open sessions to new ones, and return the new
         ones.
         """
-        self._absences = {
-            address: 0 if address in addresses else self._absences.get(address, 0) + 1
+        self._missed_lookups = {
+            address: 0 if address in addresses else self._missed_lookups.get(address, 0) + 1
             for address in self._sessions
         }
-        for address, absences in self._absences.items():
-            if absences >= (ABSENCES_MAX if self._sessions[address].is_working else 2):
+        for address, absences in self._missed_lookups.items():
+            if absences >= (MISSED_LOOKUPS_MAX if self._sessions[address].is_working else 2):
                 log.info("%s: %s is no longer in DNS; stopped reporting to it", self.url, address)
                 del self._sessions[address]
-                self._scopes.pop(address).cancel()
+                self._cancel_scopes.pop(address).cancel()
         new_ips = [address for address in dict.fromkeys(addresses) if address not in self._sessions]
         additions = new_ips[: max(0, ADDRESSES_MAX - len(self._sessions))]
         for address in additions:
             log.info("%s: reporting to %s", self.url, address)
             self._sessions[address] = self._open_session(address)
-            self._scopes[address] = trio.CancelScope()
+            self._cancel_scopes[address] = trio.CancelScope()
         previous_count, self._skipped_count = self._skipped_count, len(new_ips) - len(additions)
         if self._skipped_count and self._skipped_count != previous_count:
             log.warning("%s", self._skipped_message())
@@ -383,7 +383,7 @@ class ResolvedUpstream:
             f"addresses; the limit is {ADDRESSES_MAX} addresses per host name"
         )
 
-    def _note_failure(self, error: NotResolved) -> None:
+    def _note_failure(self, error: ResolutionError) -> None:
         count = len(self._sessions)
         consequence = (
             f"reporting to the previously resolved {'address' if count == 1 else 'addresses'}"
@@ -403,7 +403,7 @@ class ResolvedUpstream:
 
 log = logging.getLogger(__name__)
 
-FAILBACK_S = 30.0
+FAILBACK_INTERVAL_S = 30.0
 """How often an agent that has failed over checks whether a preferred upstream has recovered."""
 POST_GAP_S = 0.05
 """The minimum time between two POSTs; changes in between are sent together."""
@@ -449,7 +449,7 @@ class HealthAgent:
     async def run(self) -> None:
         try:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._source.run, self._deliver, self._monitors)
+                nursery.start_soon(self._source.run, self._publish_report, self._monitors)
                 for upstream in self._resolved_upstreams:
                     nursery.start_soon(upstream.run, partial(self._serve_with_retries, upstream))
                 if self._sessions:
@@ -465,7 +465,7 @@ class HealthAgent:
         text = "; ".join(filter(None, lines))
         return text or "no dnslb instance has responded to this agent yet"
 
-    async def _deliver(self, report: Report) -> None:
+    async def _publish_report(self, report: Report) -> None:
         self._latest_report.set(report)
         await trio.lowlevel.checkpoint()
 
@@ -514,7 +514,7 @@ class HealthAgent:
         async def poll_preferred() -> None:
             nonlocal failback
             while True:
-                await trio.sleep(FAILBACK_S)
+                await trio.sleep(FAILBACK_INTERVAL_S)
                 for i, candidate in enumerate(preferred):
                     with contextlib.suppress(UpstreamError):
                         await candidate.sync()

@@ -30,7 +30,7 @@ from dnslb.config.syntax.errors import ProblemCollector
 from dnslb.config.syntax.value_parsing import is_world_readable, world_readable_warning
 from dnslb.config.tables.client_certificate import read_client_certificate
 from dnslb.control.metrics.families import CheckCounters, Counters
-from dnslb.control.metrics.server import LIMITS, make_agent_handler
+from dnslb.control.metrics.server import HTTP_LIMITS, make_agent_handler
 from dnslb.errors import InvalidValue, LocalError, leaf_exceptions
 from dnslb.net.clock import Clock, wall_s
 from dnslb.net.http.server import HttpServer
@@ -45,7 +45,7 @@ from dnslb.sources.prober.prober import Prober
 
 REPORT_MAX_AGE_S = 45.0
 """The default age at which both the Go dnslb and this one stop counting a report."""
-EXPIRY_CHECK_S = 60.0
+EXPIRY_CHECK_INTERVAL_S = 60.0
 
 log = logging.getLogger(__name__)
 
@@ -132,7 +132,7 @@ async def _run(options: Options, context: ReloadingContext, trust: TrustStore) -
             nursery.start_soon(notifier.run, agent.status_line)
             async for signum in signals:
                 log.info("agent %s is stopping: %s", options.name, signal.Signals(signum).name)
-                notifier.stopping("stopping")
+                notifier.notify_stopping("stopping")
                 nursery.cancel_scope.cancel()
                 break
 
@@ -142,7 +142,7 @@ async def warn_of_expiry(prober: Prober) -> None:
     while True:
         for path, expires_wall in (expiries := prober.expiring_client_certificates).items():
             log.warning("%s", client_certificate_expiry(path, expires_wall))
-        await trio.sleep(DAY_S if expiries else EXPIRY_CHECK_S)
+        await trio.sleep(DAY_S if expiries else EXPIRY_CHECK_INTERVAL_S)
 
 
 async def _serve_metrics(
@@ -158,7 +158,7 @@ async def _serve_metrics(
     host, port = address
     server = HttpServer(
         make_agent_handler(counters, wall_s()),
-        limits=LIMITS,
+        limits=HTTP_LIMITS,
         on_error=lambda error: log.error("internal error while handling a request", exc_info=error),
     )
     async with contextlib.AsyncExitStack() as stack:
@@ -174,14 +174,14 @@ class _LateCheckLogger:
     """Logs once when checks fall behind schedule, and once when they catch up."""
 
     def __init__(self) -> None:
-        self._are_late = False
+        self._checks_are_late = False
 
     def note(self, message: str | None) -> None:
-        if message is not None and not self._are_late:
+        if message is not None and not self._checks_are_late:
             log.warning("%s: give this agent more CPU time, or set a longer interval", message)
-        elif message is None and self._are_late:
+        elif message is None and self._checks_are_late:
             log.info("health checks are on schedule again")
-        self._are_late = message is not None
+        self._checks_are_late = message is not None
 
 
 def _print_errors(messages: Sequence[str]) -> int:

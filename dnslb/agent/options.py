@@ -157,7 +157,7 @@ class Options:
 
 
 FLAGS = {flag.name: flag for flag in flags_of(Options)}
-MAY_BE_EMPTY = {flag.name for flag in (Options.mode, Options.metrics)}
+FLAGS_ALLOWING_EMPTY = {flag.name for flag in (Options.mode, Options.metrics)}
 """The flags for which an empty value means the default, so that scripts can pass unset variables.
 """
 _FILES = ((Options.ca, "CA"), (Options.crt, "client certificate"), (Options.key, "client key"))
@@ -198,7 +198,7 @@ def read_options(arguments: Sequence[str], host_name: str, findings: ProblemColl
         findings.error("", f"too many upstreams: got {count}, expected at most {UPSTREAMS_MAX}")
     values = SettingValues()
     for name, argument in parsed_flags.items():
-        if name in FLAGS and (argument.raw[-1] or name not in MAY_BE_EMPTY):
+        if name in FLAGS and (argument.raw[-1] or name not in FLAGS_ALLOWING_EMPTY):
             read_value(FLAGS[name], argument, values, {}, findings)
     for flag, description in _FILES:
         if reports_missing and not values.is_given(flag):

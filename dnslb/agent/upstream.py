@@ -24,10 +24,10 @@ from dnslb.net.http.client import (
 )
 from dnslb.net.tls import is_from_untrusted_ca
 from dnslb.sources.receiver.codec import (
-    MONITORS_TYPE,
+    MONITORS_MEDIA_TYPE,
     REASONS_HEADER,
     RECHECK_HEADER,
-    RECHECK_TYPE,
+    RECHECK_MEDIA_TYPE,
     RECHECK_WAIT_S,
     decode_recheck_ids,
 )
@@ -103,12 +103,12 @@ class Upstream:
 
         Raises `UpstreamError`.
         """
-        accept = f"{MONITORS_TYPE}, application/json;q=0.5"
+        accept = f"{MONITORS_MEDIA_TYPE}, application/json;q=0.5"
         response = await self._request("GET", {"Accept": accept})
         content_type = response.headers.get("content-type", "")
         return MonitorListResponse(
             response.body,
-            content_type.partition(";")[0].strip().lower() == MONITORS_TYPE,
+            content_type.partition(";")[0].strip().lower() == MONITORS_MEDIA_TYPE,
             RECHECK_HEADER in response.headers,
             REASONS_HEADER in response.headers,
         )
@@ -125,7 +125,7 @@ class Upstream:
 
         The list is empty if the poll expires. Raises `UpstreamError`.
         """
-        response = await self._request("GET", {"Accept": RECHECK_TYPE})
+        response = await self._request("GET", {"Accept": RECHECK_MEDIA_TYPE})
         try:
             return decode_recheck_ids(response.body)
         except SourceError as error:
@@ -133,7 +133,7 @@ class Upstream:
 
     async def post(self, body: bytes, *, rich: bool) -> None:
         """Post the statuses, and return once they are accepted. Raises `UpstreamError`."""
-        content_type = MONITORS_TYPE if rich else "application/json"
+        content_type = MONITORS_MEDIA_TYPE if rich else "application/json"
         await self._request("POST", {"Content-Type": content_type}, body)
 
     async def aclose(self) -> None:

@@ -11,14 +11,14 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from dnslb.cli.framework.arguments import parse_arguments
-from dnslb.cli.framework.help_pages import CONFIG_CONVERT
+from dnslb.cli.framework.help_pages import CONFIG_CONVERT_PAGE
 from dnslb.cli.framework.options import CONVERT_OWNER_ID, OUTPUT
 from dnslb.config.legacy.convert import convert
 from dnslb.config.syntax.errors import ConfigProblems, Problem
 from dnslb.config.syntax.yaml_nodes import read_yaml
 from dnslb.errors import DnslbError
 
-USAGE = CONFIG_CONVERT.usage
+USAGE = CONFIG_CONVERT_PAGE.usage
 
 
 def run(argv: Sequence[str]) -> int:

@@ -8,20 +8,20 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from dnslb.api.alert_kinds import Kind
-from dnslb.cli.framework.help_pages import NOTIFY_TEST
+from dnslb.cli.framework.help_pages import NOTIFY_TEST_PAGE
 from dnslb.cli.framework.provider_access import load_required_config
 from dnslb.config.config import Config
-from dnslb.config.syntax.errors import describe_found
+from dnslb.config.syntax.errors import describe_value
 from dnslb.errors import DnslbError
 
-USAGE = NOTIFY_TEST.usage
+USAGE = NOTIFY_TEST_PAGE.usage
 
 
 def run(argv: Sequence[str]) -> int:
     """Run ``dnslb notify test``, and return 0. Raises `DnslbError` if a delivery fails."""
     action, *arguments = argv or [""]
     if action != "test":
-        raise DnslbError(f"expected notify test, {describe_found(action)}\nusage: {USAGE}")
+        raise DnslbError(f"expected notify test, {describe_value(action)}\nusage: {USAGE}")
     config = load_required_config(arguments, os.environ)
     notify_config = config.notify
     if notify_config is None:

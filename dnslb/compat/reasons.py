@@ -18,7 +18,7 @@ from functools import lru_cache
 from dnslb.model.checks.check_failure_reason import Cause, Reason, ReasonKind, join_cause
 from dnslb.model.sanitize_text import bounded_message
 
-_PHRASES: Mapping[ReasonKind, str] = {
+_REASON_PHRASES: Mapping[ReasonKind, str] = {
     "refused": "connection refused",
     "timeout": "timed out",
     "not-http": "the answer is not HTTP",
@@ -37,7 +37,7 @@ _PHRASES: Mapping[ReasonKind, str] = {
     "not-checked": "not checked: ",
     "other": "",  # The empty phrase must come last, because it matches any text.
 }
-_KINDS = {phrase: kind for kind, phrase in _PHRASES.items()}
+_KINDS = {phrase: kind for kind, phrase in _REASON_PHRASES.items()}
 # The text for each failure cause. Older releases show it as part of the reason's detail.
 _CAUSE_PHRASES: Mapping[Cause, str] = {
     "client-certificate": "the server requires a client certificate",
@@ -45,12 +45,12 @@ _CAUSE_PHRASES: Mapping[Cause, str] = {
     "intermediate-certificate": "its intermediate certificate is missing, or its CA is unknown",
     "proxy-protocol": "the server expects the PROXY protocol",
 }
-_CAUSES = {phrase: cause for cause, phrase in _CAUSE_PHRASES.items()}
+_CAUSES_BY_PHRASE = {phrase: cause for cause, phrase in _CAUSE_PHRASES.items()}
 _MESSAGE = re.compile(
     r"(?:redirected to (?P<redirected_to>\S+): )?"
     r"(?:status code is `(?P<status>[1-9][0-9]{2})`(?:: it leads to (?P<leads_to>\w+://[^,\s]+))?"
     rf"|(?P<phrase>{'|'.join(map(re.escape, _KINDS))}))"
-    rf"(?:(?:: )?(?P<cause>{'|'.join(map(re.escape, _CAUSES))}))?"
+    rf"(?:(?:: )?(?P<cause>{'|'.join(map(re.escape, _CAUSES_BY_PHRASE))}))?"
 )
 
 
@@ -65,7 +65,7 @@ def encode_reason(reason: Reason) -> str:
             # Add a space, because parsers take only a comma or a space as the end of the URL.
             phrase += " "
     else:
-        phrase = _PHRASES[reason.kind]
+        phrase = _REASON_PHRASES[reason.kind]
     if reason.cause is not None:
         phrase = join_cause(phrase, _CAUSE_PHRASES[reason.cause])
     if reason.redirected_to:
@@ -79,7 +79,7 @@ def decode_reason(message: str) -> Reason:
     match = _MESSAGE.match(message)
     assert match is not None, "the phrase of the kind 'other' is empty"
     detail, redirected_to = message[match.end() :], match["redirected_to"] or ""
-    cause = _CAUSES.get(match["cause"])
+    cause = _CAUSES_BY_PHRASE.get(match["cause"])
     if match["status"] is None:
         return Reason(_KINDS[match["phrase"]], detail, redirected_to=redirected_to, cause=cause)
     leads_to = match["leads_to"] or ""

@@ -141,7 +141,7 @@ class StoredSettlement:
 
 
 @dataclass(frozen=True, slots=True)
-class StoredPrecedent:
+class StoredConfigDigests:
     """The form of `ConfigDigests` in a state file, together with `OperatorState.history`.
 
     Older releases ignore an unknown field here, but reject one at the top level of the file.

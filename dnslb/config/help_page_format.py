@@ -10,8 +10,8 @@ from dnslb.config.config import FLAGS_BY_NAME
 from dnslb.config.syntax.arguments import CONFIG_FLAG, format_flag
 from dnslb.config.syntax.flag_types import Flag
 
-COLUMNS = 80
-_HEAD_WIDTH_MAX = 22
+WIDTH = 80
+_TERM_WIDTH_MAX = 22
 DAEMON_FLAGS_NOTE = "The flags of the daemon are accepted, too; see 'dnslb run --help'."
 
 
@@ -53,7 +53,7 @@ class HelpPage(NamedTuple):
         for paragraph in self.description.split("\n\n"):
             lines += ["", *wrap(paragraph)]
         if self.options:
-            rows = [(format_option(option), option.meaning) for option in self.options]
+            rows = [(format_option(option), option.help) for option in self.options]
             lines += ["", "Options:", *two_columns(rows)]
         lines += listing
         lines += ["", "Examples:" if len(self.examples) > 1 else "Example:"]
@@ -70,13 +70,13 @@ def format_option(option: Flag[Any]) -> str:
 def wrap(text: str, indent: str = "", next_indent: str = "") -> list[str]:
     """Wrap text to the terminal width with the given indents, without splitting flag names."""
     return textwrap.wrap(
-        text, COLUMNS, initial_indent=indent, subsequent_indent=next_indent, break_on_hyphens=False
+        text, WIDTH, initial_indent=indent, subsequent_indent=next_indent, break_on_hyphens=False
     )
 
 
 def two_columns(rows: Sequence[tuple[str, str]]) -> Iterator[str]:
     """Yield the lines of an aligned list of terms and their explanations."""
-    width = min(max(len(label) for label, _ in rows), _HEAD_WIDTH_MAX) + 4
+    width = min(max(len(label) for label, _ in rows), _TERM_WIDTH_MAX) + 4
     for label, text in rows:
         prefix = f"  {label}  ".ljust(width)
         if len(prefix) > width:

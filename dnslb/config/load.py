@@ -46,8 +46,8 @@ from dnslb.net.local_address import is_loopback
 from dnslb.net.system.file_io_timeouts import call_with_timeout
 from dnslb.net.system.path_checks import exists, is_dir
 
-SYSTEM_SOCKETS = Path("/run/dnslb")
-SYSTEM_STATE = Path("/var/lib/dnslb")
+SYSTEM_SOCKET_DIR = Path("/run/dnslb")
+SYSTEM_STATE_DIR = Path("/var/lib/dnslb")
 POD_MARKER_VARIABLE = "KUBERNETES_SERVICE_HOST"
 
 
@@ -88,7 +88,7 @@ def load_config(
 
 def _check_proxy_is_available(config: Config, findings: ProblemCollector) -> None:
     """Reject ``proxied = true`` without Cloudflare, because the origin would be published."""
-    name = next((lb.table or lb.name for lb in config.with_templates if lb.policy.proxied), None)
+    name = next((lb.table or lb.name for lb in config.lbs_and_templates if lb.policy.proxied), None)
     providers = [provider for provider in config.providers or (config,) if provider.provider]
     if name is not None and providers and not any(provider.has_proxy for provider in providers):
         findings.error(
@@ -275,7 +275,7 @@ def socket_directories(environ: Mapping[str, str]) -> tuple[Path, ...]:
     runtime_dir = environ.get("XDG_RUNTIME_DIR", "")
     temp_dir = environ.get("TMPDIR") or "/tmp"
     return (
-        SYSTEM_SOCKETS,
+        SYSTEM_SOCKET_DIR,
         # The XDG Base Directory Specification requires ignoring a relative path.
         *([Path(runtime_dir, "dnslb")] if runtime_dir.startswith("/") else []),
         Path(temp_dir, f"dnslb-{os.geteuid()}"),
@@ -289,12 +289,12 @@ def default_control_socket(instance_id: str, environ: Mapping[str, str]) -> Path
 
 
 def default_state_dir(environ: Mapping[str, str]) -> Path:
-    if _is_usable(SYSTEM_STATE):
-        return SYSTEM_STATE
+    if _is_usable(SYSTEM_STATE_DIR):
+        return SYSTEM_STATE_DIR
     state_home = environ.get("XDG_STATE_HOME", "")
     if state_home.startswith("/"):
         return Path(state_home, "dnslb")
-    return Path(_home(environ), ".local", "state", "dnslb")
+    return Path(_home_directory(environ), ".local", "state", "dnslb")
 
 
 def _is_usable(directory: Path) -> bool:
@@ -303,7 +303,7 @@ def _is_usable(directory: Path) -> bool:
     return is_dir(existing_dir) and os.access(existing_dir, os.W_OK | os.X_OK)
 
 
-def _home(environ: Mapping[str, str]) -> str:
+def _home_directory(environ: Mapping[str, str]) -> str:
     if home := environ.get("HOME"):
         return home
     try:

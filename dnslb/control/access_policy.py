@@ -11,8 +11,8 @@ from dnslb.control.request_parsing import parse_cluster_command
 from dnslb.net.http.messages import ServerRequest
 from dnslb.net.listeners import PeerIdentity
 
-OPERATOR = "operator"
-READ_ROLES = frozenset((OPERATOR, "viewer", "member"))
+OPERATOR_ROLE = "operator"
+READ_ROLES = frozenset((OPERATOR_ROLE, "viewer", "member"))
 READ_ONLY_RAFT_COMMANDS = frozenset(
     (
         *("applied_index", "get_configuration", "last_contact", "last_index", "leader"),
@@ -73,10 +73,10 @@ class AccessPolicy:
 
 
 def _check_roles(peer: PeerIdentity, roles: frozenset[str], changes: bool) -> None:
-    if roles & (READ_ROLES if not changes else {OPERATOR}):
+    if roles & (READ_ROLES if not changes else {OPERATOR_ROLE}):
         return
     role_text = f"role {', '.join(sorted(roles))}" if roles else "no role"
-    role_hint = OPERATOR if changes else f"viewer or {OPERATOR}"
+    role_hint = OPERATOR_ROLE if changes else f"viewer or {OPERATOR_ROLE}"
     access = "has read-only access" if roles & READ_ROLES else "has no access"
     raise AccessDenied(
         f"{peer} {access}: its certificate has {role_text}, but this request requires {role_hint}. "

@@ -23,21 +23,21 @@ def alert_message(alert: StatusAlert) -> messages.Attention:
 def linked_alert_message(alert: StatusAlert, names: Container[str]) -> messages.Attention:
     """Return an alert with its cause and facts; ``names`` has all load balancers."""
     message = alert_message(alert)
-    message["part_of"], message["about"] = alert.part_of, about_message(alert, names)
+    message["part_of"], message["about"] = alert.part_of, alert_facts_message(alert, names)
     facts = alert.facts or NO_FACTS
     group: messages.AlertGroup = {}
     if cause := facts.provider_error or next((kind for kind, _ in facts.causes), ""):
         group["cause"] = cause
     if facts.shown_subject:
         group["label"] = facts.shown_subject
-    if facts.omitted:
-        group["count"] = facts.omitted
+    if facts.omitted_count:
+        group["count"] = facts.omitted_count
     if group:
         message["group"] = group
     return message
 
 
-def about_message(alert: StatusAlert, names: Container[str]) -> messages.About:
+def alert_facts_message(alert: StatusAlert, names: Container[str]) -> messages.About:
     """Return the machine-readable facts about an alert.
 
     ``names`` contains the names of all load balancers.
@@ -46,8 +46,8 @@ def about_message(alert: StatusAlert, names: Container[str]) -> messages.About:
     if facts is None:
         return legacy_text.about(alert.kind, alert.subject, alert.sentence, alert.next, names)
     message: messages.About = {}
-    if facts.held:
-        message["held"] = list(facts.held)
+    if facts.held_ids:
+        message["held"] = list(facts.held_ids)
     # The subject may be an RRset, written as "NAME TYPE".
     candidates = (alert.subject.partition(" ")[0], facts.name)
     if name := next((candidate for candidate in candidates if candidate in names), None):

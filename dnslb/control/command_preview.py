@@ -27,9 +27,9 @@ from dnslb.model.operator_commands import Command, Cordon
 from dnslb.model.views.drain_safety import DrainRemainder, classify_remainder
 from dnslb.model.views.status import EndpointView, LoadBalancerView, Status
 
-SHOWN_MAX = 5
+ITEMS_SHOWN_MAX = 5
 _count = partial(plural, grouped=True)
-_join = partial(join_limited, most=SHOWN_MAX, keep_dots=True)
+_join = partial(join_limited, most=ITEMS_SHOWN_MAX, keep_dots=True)
 _ADDRESSES_MAX = 6
 _HELD_ID = re.compile("[0-9a-f]{8}")
 _ENDPOINT_COMMANDS = ("drain", "force-up", "force-down", "clear")
@@ -137,13 +137,13 @@ class PreviewBuilder:
         """Return the preview as an API message. Raises `InvalidValue` for a malformed subject."""
         command = self._commands[0]
         if command.kind in ("approve", "drop"):
-            self._preview_approval(command.kind)
+            self._preview_approve_or_drop(command.kind)
         elif command.kind == "release":
-            self._release(command)
+            self._preview_release(command)
         elif command.kind == "drain" and site_in(command.subjects[0]):
-            self._drain_site()
+            self._preview_site_drain()
         elif command.kind == "clear" and (site := site_in(command.subjects[0])):
-            self._clear_site(site)
+            self._preview_site_clear(site)
         elif len(self._commands) == 1 and len(self._matches) <= 1:
             self._preview_single(command)
         else:
@@ -176,17 +176,17 @@ class PreviewBuilder:
         match = self._matches[0]
         match command.kind:
             case "drain":
-                self._drain_one(match)
+                self._preview_drain(match)
             case "force-up":
-                self._force_up(match)
+                self._preview_force_up(match)
             case "force-down":
-                self._force_down(match)
+                self._preview_force_down(match)
             case "clear":
-                self._clear_one(match, command)
+                self._preview_clear(match, command)
             case _:
                 pass
 
-    def _drain_one(self, match: TargetedEndpoints) -> None:
+    def _preview_drain(self, match: TargetedEndpoints) -> None:
         if not match.healthy & match.targeted_addresses:
             states = frozenset(endpoint.counts_as for endpoint in match.endpoints)
             state = _UNUSED_STATES.get(states, "not known to be up")
@@ -254,7 +254,7 @@ class PreviewBuilder:
         verb = "is" if len(added_addresses) == 1 else "are"
         self._warn(f"{_join(added_addresses)} {verb} published instead, without failback approval")
 
-    def _force_up(self, match: TargetedEndpoints) -> None:
+    def _preview_force_up(self, match: TargetedEndpoints) -> None:
         endpoint_view = match.endpoints[0]
         if is_target(endpoint_view.endpoint.address):
             self._add_effect(
@@ -271,7 +271,7 @@ class PreviewBuilder:
             )
             self._preview["confirm"] = True
 
-    def _force_down(self, match: TargetedEndpoints) -> None:
+    def _preview_force_down(self, match: TargetedEndpoints) -> None:
         if not match.remain and match.healthy & match.targeted_addresses:
             self._warn(
                 "it is the last healthy endpoint; when-all-down will decide what is published"
@@ -282,7 +282,7 @@ class PreviewBuilder:
         if len(match.remain) < (minimum := match.view.min_published):
             self._warn(f"min-published is {minimum}, so at least that many addresses stay in DNS")
 
-    def _clear_one(self, match: TargetedEndpoints, command: Command) -> None:
+    def _preview_clear(self, match: TargetedEndpoints, command: Command) -> None:
         endpoint_view = match.endpoints[0]
         if isinstance(endpoint_view.override, Cordon):
             self._preview["forbids"] = uncordon_advice(endpoint_view.override)
@@ -312,7 +312,7 @@ class PreviewBuilder:
         return (lb, decode_subject(normalize_selector(subject))) in overrides
 
     def _votes(self, endpoint_view: EndpointView) -> str:
-        return VoteLookup(self._status, self._now).letters(endpoint_view)
+        return VoteLookup(self._status, self._now).vote_letters(endpoint_view)
 
     # --------------------------------------------------------------------------- several of them
 
@@ -324,11 +324,11 @@ class PreviewBuilder:
         for match in self._matches:
             match kind:
                 case "drain":
-                    self._drain_several(match)
+                    self._preview_batch_drain(match)
                 case "clear":
-                    self._clear_several(match)
+                    self._preview_batch_clear(match)
                 case _:
-                    self._force_several(match, kind)
+                    self._preview_batch_force(match, kind)
         matched_indexes = {i for match in self._matches for i in match.commands}
         unmatched = [i for i in range(len(self._commands)) if i not in matched_indexes]
         if unmatched:
@@ -343,7 +343,7 @@ class PreviewBuilder:
                 else "none of them can be drained"
             )
 
-    def _drain_several(self, match: TargetedEndpoints) -> None:
+    def _preview_batch_drain(self, match: TargetedEndpoints) -> None:
         if match.remainder == "nothing":
             self._warn("skipped: no healthy endpoint would remain", match.name)
             self._preview["left_out"] += match.commands
@@ -355,7 +355,7 @@ class PreviewBuilder:
             self._warn_unapproved_failback(match)
         self._list_subjects(match.commands)
 
-    def _force_several(self, match: TargetedEndpoints, kind: str) -> None:
+    def _preview_batch_force(self, match: TargetedEndpoints, kind: str) -> None:
         if kind == "force-up":
             n_down = sum(entry.verdict.state != "up" for entry in match.endpoints)
             self._add_effect(
@@ -375,7 +375,7 @@ class PreviewBuilder:
                 self._preview["confirm"] = True
         self._list_subjects(match.commands)
 
-    def _clear_several(self, match: TargetedEndpoints) -> None:
+    def _preview_batch_clear(self, match: TargetedEndpoints) -> None:
         """Preview clearing the overrides of several endpoints of one load balancer.
 
         Endpoints under a site-wide override are skipped, because clearing it would also affect
@@ -411,7 +411,7 @@ class PreviewBuilder:
 
     # ------------------------------------------------------------------------------- whole sites
 
-    def _drain_site(self) -> None:
+    def _preview_site_drain(self) -> None:
         endpoints = _count(sum(len(match.endpoints) for match in self._matches), "endpoint")
         names = _count(len(self._matches), "name")
         self._add_effect(
@@ -428,7 +428,7 @@ class PreviewBuilder:
             self._preview["insist"] = [0]
         self._preview["confirm"] = True
 
-    def _clear_site(self, site: str) -> None:
+    def _preview_site_clear(self, site: str) -> None:
         if any(
             entry.endpoint == to_subject(site) for entry in self._status.operator.overrides.values()
         ):
@@ -438,7 +438,7 @@ class PreviewBuilder:
 
     # ------------------------------------------------------------------- held changes, old names
 
-    def _preview_approval(self, kind: str) -> None:
+    def _preview_approve_or_drop(self, kind: str) -> None:
         """Preview an ``approve`` or ``drop`` command."""
         subjects = [command.subjects[0] for command in self._commands]
         if site_in(subjects[0]) or subjects[0] in self._status.loadbalancers:
@@ -459,7 +459,7 @@ class PreviewBuilder:
             self._add_effect(f"DNS stays as it is for {records}")
             self._add_effect("dnslb asks for approval again if the proposed change differs")
         else:
-            self._approve(held_changes)
+            self._preview_approve(held_changes)
             if unmatched:
                 self._add_effect(
                     f"{_count(len(unmatched), 'change')} skipped: no longer held, or replaced "
@@ -476,7 +476,7 @@ class PreviewBuilder:
         else:
             self._add_effect("the addresses stay out of DNS until you approve the failback")
 
-    def _approve(self, held_changes: Sequence[messages.Change]) -> None:
+    def _preview_approve(self, held_changes: Sequence[messages.Change]) -> None:
         self._preview["confirm"] = True
         removed_count = sum(len({*c["before"]} - {*c["after"]}) for c in held_changes)
         added_count = sum(len({*c["after"]} - {*c["before"]}) for c in held_changes)
@@ -498,7 +498,7 @@ class PreviewBuilder:
             additions = [f"+{address}" for address in change["after"] if address not in old_values]
             self._add_effect(" ".join(removals + additions), f"{change['name']} {change['type']}")
 
-    def _release(self, command: Command) -> None:
+    def _preview_release(self, command: Command) -> None:
         name = command.subjects[0]
         if name not in self._status.released:
             self._preview["forbids"] = (

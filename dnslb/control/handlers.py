@@ -74,9 +74,9 @@ from dnslb.ports import Cluster, Operations
 
 WATCHERS_MAX = 32
 FOLLOW_HEARTBEAT_S = 1.0
-NAME_LOOKUP_S = 1.0
+NAME_LOOKUP_TIMEOUT_S = 1.0
 NAMES_MAX = 256
-STAMP_S_MAX = 0.5
+STAMP_TIMEOUT_S = 0.5
 JSON_LINES = "application/x-ndjson"
 _KINDS = {400: "bad-request", 404: "not-found", 405: "bad-request", 409: "refused", 503: "busy"}
 
@@ -188,7 +188,7 @@ class ControlHandlers:
         lb = _to_name(parameters["lb"]) if "lb" in parameters else None
         status, now = self._operations.status.value, self._clock.now()
         if lb is not None and not status.matching_names(lb, status.loadbalancers):
-            raise _no_loadbalancer(lb, status)
+            raise _unknown_name_error(lb, status)
         selector, services = parameters.get("called"), parse_flag_parameter(parameters, "services")
         return self._stream(
             endpoint_chunks(
@@ -228,7 +228,7 @@ class ControlHandlers:
         if time_text is not None and self._history_queries is not None:
             at_wall = parse_past_time(time_text, now)
             if at_wall < now.wall:
-                result = await self._history_queries.why(self._resolve_name(name), at_wall)
+                result = await self._history_queries.explain_at(self._resolve_name(name), at_wall)
                 return _with_gap_warning(self._json(result.value), result.missing)
         self._loadbalancer(name)
         return await self._from_leader_or_local(request, self._why_chunks)
@@ -407,7 +407,7 @@ class ControlHandlers:
 
     async def stamp(self, request: ServerRequest) -> Response:
         """Return the stamp for a command that the client is about to send, or null."""
-        stamp = await self._operations.stamp(0.0, STAMP_S_MAX)
+        stamp = await self._operations.stamp(0.0, STAMP_TIMEOUT_S)
         return self._json({"stamp": stamp and stamp.to_text()})
 
     async def command(self, request: ServerRequest) -> Response:
@@ -458,7 +458,7 @@ class ControlHandlers:
             if len(self._names) >= NAMES_MAX:
                 self._names.clear()
             # The user database may be remote (LDAP, for example), so the lookup can hang or fail.
-            with trio.move_on_after(NAME_LOOKUP_S) as timeout:
+            with trio.move_on_after(NAME_LOOKUP_TIMEOUT_S) as timeout:
                 name = await trio.to_thread.run_sync(_user_name, uid, abandon_on_cancel=True)
             if timeout.cancelled_caught:
                 return f"uid {uid}"
@@ -491,7 +491,7 @@ class ControlHandlers:
         """
         name = self._resolve_name(text)
         if (view := self._operations.status.value.loadbalancers.get(name)) is None:
-            raise _no_loadbalancer(name, self._operations.status.value)
+            raise _unknown_name_error(name, self._operations.status.value)
         return view
 
     def _headers(self) -> tuple[tuple[str, str], ...]:
@@ -531,7 +531,7 @@ def _event_chunks(entries: Sequence[LogEntry], first_seq: int) -> Iterator[bytes
         yield b"".join(to_json(serializers.event_message(seq, e)) + b"\n" for seq, e in seq_entries)
 
 
-def _no_loadbalancer(name: str, status: Status) -> ObjectNotFound:
+def _unknown_name_error(name: str, status: Status) -> ObjectNotFound:
     """Return the error for an unknown name, which may be a released name or only a first label."""
     if released_names := [lb for lb in status.released if f"{lb}.".startswith(f"{name}.")]:
         origin = "declared" if table_of(released_names[0], status.name_tables) else "configured"

@@ -121,11 +121,11 @@ def _to_command(fields: Mapping[str, object], issuer: str, wall_s: float) -> tup
         insist=_flag(fields, "insist"),
         delete=_flag(fields, "delete"),
         wait=_flag(fields, "wait"),
-        for_s=_number(fields, "for_seconds"),
+        for_s=_number_field(fields, "for_seconds"),
     )
     if command.wait and kind not in ("drain", "clear"):
         raise Malformed("wait: only drain and clear can wait for DNS propagation")
-    timeout_s = _number(fields, "timeout")
+    timeout_s = _number_field(fields, "timeout")
     return command, min(timeout_s or TIMEOUT_DEFAULT_S, TIMEOUT_S_MAX)
 
 
@@ -210,7 +210,7 @@ def _flag(fields: Mapping[str, object], key: str) -> bool:
     raise Malformed(f"{key}: expected true or false")
 
 
-def _number(fields: Mapping[str, object], key: str) -> float | None:
+def _number_field(fields: Mapping[str, object], key: str) -> float | None:
     value = fields.get(key)
     if value is None:
         return None
@@ -223,7 +223,7 @@ def _number(fields: Mapping[str, object], key: str) -> float | None:
 
 def _expiry(fields: Mapping[str, object], wall_s: float) -> float | None:
     """Return the wall-clock time at which the override expires, or None if it never does."""
-    for_s = _number(fields, "for_seconds")
+    for_s = _number_field(fields, "for_seconds")
     expiry_text = _text(fields, "expires_at")
     if for_s is not None and expiry_text:
         raise Malformed("expires_at and for_seconds are mutually exclusive")

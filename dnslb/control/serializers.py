@@ -46,7 +46,7 @@ from dnslb.model.votes.health import UNKNOWN, Report
 
 UNHEALTHY_SHOWN_MAX = 20
 OVERRIDES_MAX = 20
-ENDED_SHOWN_S = 3600.0
+ENDED_DISPLAY_S = 3600.0
 STATE_ORDER = ("down", "unknown", "degraded", "healthy")
 _OPEN_STATES = frozenset({"pending", "held", "applying", "failed"})
 
@@ -311,7 +311,7 @@ def is_listed_by_default(change: ChangeView, now: Now) -> bool:
         return True
     ended_wall = change.published_wall or change.applied_wall or change.created_wall
     is_cached = change.cached_until_wall is not None and now.wall < change.cached_until_wall
-    return change.state != "superseded" and (now.wall - ended_wall <= ENDED_SHOWN_S or is_cached)
+    return change.state != "superseded" and (now.wall - ended_wall <= ENDED_DISPLAY_S or is_cached)
 
 
 def change_message(change: ChangeView) -> messages.Change:
@@ -353,7 +353,7 @@ def availability_message(stats: AvailabilityStats) -> messages.Availability:
         "down_seconds": round(stats.down_s, 3),
         "unknown_seconds": round(stats.unknown_s, 3),
         "outages": stats.outages,
-        "longest_outage_seconds": round(stats.longest_s, 3),
+        "longest_outage_seconds": round(stats.longest_outage_s, 3),
         "withdrawal_seconds": None if withdrawal_s is None else round(withdrawal_s, 3),
         "covers_since": time_or_none(stats.covers_since),
     }
@@ -424,7 +424,7 @@ def decision_message(decision: Decision) -> messages.PastDecision:
 
 VOTE_NAMES: Final[tuple[Vote, Vote, Vote]] = ("unknown", "up", "down")
 VOTE_LETTERS: Final = "?ud"
-_TO_LETTERS: Final = VOTE_LETTERS.encode().ljust(256, b"?")
+_VOTE_LETTER_TABLE: Final = VOTE_LETTERS.encode().ljust(256, b"?")
 
 RoundTripLookup = Callable[[Monitor], float | None]
 """Returns the round-trip time of a monitor's last check in seconds, or None if it is unknown."""
@@ -464,7 +464,7 @@ class BuiltInAgent(NamedTuple):
 
     name: str
     round_trip_s: RoundTripLookup
-    status_of: HttpStatusLookup = no_http_status
+    http_status_of: HttpStatusLookup = no_http_status
 
 
 class VoteLookup:
@@ -483,13 +483,13 @@ class VoteLookup:
         self._built_in_agent = built_in
         self._monitors = status.monitors
         self._agents = status.agents
-        self._ages = [
+        self._report_ages = [
             None if agent.seen_mono is None else round(max(now.mono - agent.seen_mono, 0.0), 3)
             for agent in status.agents
         ]
 
     @cached_property
-    def _letters(self) -> list[str]:
+    def _letters_by_agent(self) -> list[str]:
         """The votes of each agent, as a string with one letter per monitor.
 
         The string is empty if the agent's report is based on a different list of monitors.
@@ -500,7 +500,7 @@ class VoteLookup:
             if report is None or not agent.fresh:
                 vote_strings.append("?" * len(self._monitors))
             elif report.monitors is self._monitors:
-                vote_strings.append(report.votes.translate(_TO_LETTERS).decode("ascii"))
+                vote_strings.append(report.votes.translate(_VOTE_LETTER_TABLE).decode("ascii"))
             else:
                 vote_strings.append("")
         return vote_strings
@@ -524,7 +524,7 @@ class VoteLookup:
         """Return each agent's vote on the endpoint, with the vote's age and message."""
         votes: dict[str, AgentVote] = {}
         recent_levels = self.recent_results.levels(view.monitor_index).by_agent
-        for agent, age_s in zip(self._agents, self._ages, strict=True):
+        for agent, age_s in zip(self._agents, self._report_ages, strict=True):
             vote, message = self._vote(agent, view.monitor_index)
             vote_name = VOTE_NAMES[vote or 0]
             if vote is not None and not agent.fresh:
@@ -541,11 +541,11 @@ class VoteLookup:
             rtt_s = built_in.round_trip_s(view.endpoint.monitor)
             if rtt_s is not None:
                 votes[built_in.name]["round_trip_seconds"] = round(rtt_s, 6)
-            if status := built_in.status_of(view.endpoint.monitor):
+            if status := built_in.http_status_of(view.endpoint.monitor):
                 votes[built_in.name]["status"] = status
         return votes
 
-    def letters(self, view: EndpointView) -> str:
+    def vote_letters(self, view: EndpointView) -> str:
         """Return the votes on the endpoint as one letter per agent: u (up), d (down) or ?
         (unknown).
         """
@@ -555,7 +555,7 @@ class VoteLookup:
         return "".join(
             [
                 letters[index] if letters else VOTE_LETTERS[self._vote(agent, index)[0] or 0]
-                for letters, agent in zip(self._letters, self._agents, strict=True)
+                for letters, agent in zip(self._letters_by_agent, self._agents, strict=True)
             ]
         )
 
@@ -646,7 +646,7 @@ def watch_row(view: EndpointView, votes: VoteLookup) -> messages.WatchRow:
         view.counts_as,
         view.published,
         to_time(view.since_wall),
-        votes.letters(view),
+        votes.vote_letters(view),
         override_message(view.override),
         view.endpoint.priority,
         view.flaps,

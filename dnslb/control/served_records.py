@@ -22,14 +22,14 @@ def served_dns_message(status: Status) -> messages.Answers:
     """Summarize whether DNS serves what dnslb wrote, and which failed addresses it returns."""
     failed_in_dns = _to_message([*_failed_addresses_in_dns(status)])
     return {
-        "dns": _state_of(status),
+        "dns": _dns_state(status),
         "dead_in_dns": failed_in_dns,
         "impact": client_impact(status, failed_in_dns),
         "asked_zones": sum(zone.unverified is None for zone in status.zones.values()),
     }
 
 
-def _state_of(status: Status) -> messages.DnsState:
+def _dns_state(status: Status) -> messages.DnsState:
     if status.lease is None and not status.dry_run:
         return "unknown"
     if any(alert.kind == NO_PROVIDER for alert in status.attention):
@@ -72,7 +72,7 @@ def _failed_addresses_in_dns(status: Status) -> Iterator[_FailedAddresses]:
 
 def served_addresses(view: LoadBalancerView, rtype: str, zone: ZoneView | None) -> tuple[str, ...]:
     """Return the addresses that clients get: the provider's, unless a name server differs."""
-    served_rrsets: Mapping[RRsetKey, tuple[str, ...]] = {} if zone is None else zone.answered
+    served_rrsets: Mapping[RRsetKey, tuple[str, ...]] = {} if zone is None else zone.served_ips
     written_values = (address for address in view.published or () if rtype_of(address) == rtype)
     return served_rrsets.get(RRsetKey(view.name, rtype), tuple(written_values))
 

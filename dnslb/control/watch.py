@@ -336,7 +336,7 @@ def _events(state: WatchState, after_seq: int) -> list[dict[str, object]]:
     return [serializers.event_message(seq, entry) for seq, entry in entries]
 
 
-POLL_EVERY_S, POLL_S_MAX = 1.0, 0.5
+POLL_INTERVAL_S, POLL_TIMEOUT_S = 1.0, 0.5
 CACHE_FRESH_S = 3.0
 """How long the leader's last response counts as current; enough to bridge an election."""
 ForwardToLeader = Callable[[str, Mapping[str, str]], Awaitable[bytes | None]]
@@ -416,9 +416,9 @@ class LeaderCache:
         view = self._cluster.view()
         if self._forward is None or view.role == "leader":
             self._changes = self.served_dns = None
-        elif view.leader is not None and now >= self._queried_at + POLL_EVERY_S:
+        elif view.leader is not None and now >= self._queried_at + POLL_INTERVAL_S:
             self._queried_at = now
-            with trio.move_on_after(POLL_S_MAX):
+            with trio.move_on_after(POLL_TIMEOUT_S):
                 reply = await self._fetch_changes(self._forward)
                 self._changes = self._changes if reply == self._changes else reply
                 served_dns = None if reply is None else await self._fetch_served_dns(self._forward)
@@ -502,7 +502,7 @@ class WatchStreams:
     ) -> None:
         self._operations = operations
         self._cluster = cluster
-        self._info = info
+        self._instance_info = info
         self._clock = clock
         self._leader_cache = leader_cache
         self._endpoint_index = EndpointIndex()
@@ -577,7 +577,7 @@ class WatchStreams:
         ):
             message = last_state.message
         else:
-            message = status_message(self._info, status.value, cluster, now)
+            message = status_message(self._instance_info, status.value, cluster, now)
             if leader_changes is not None:
                 message = with_leader_data(message, leader_changes, served_dns)
         self._latest_state = WatchState(

@@ -29,7 +29,7 @@ from dnslb.model.dns.records import RRsetKey
 from dnslb.model.names import qualify_name
 from dnslb.model.views.status import ChangeView, LoadBalancerView, Status, ZoneView
 
-_UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
+_UNIT_SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 CHANGES_MAX = 20
 _CLOCK_SKEW_S_MAX = 10.0
 """Tolerance for a client whose clock is ahead of the daemon's."""
@@ -124,7 +124,7 @@ def why_message_at(
     current_message.pop("declared_by", None)
     return {
         **current_message,
-        "published": _published_at(view, changes, at_wall),
+        "published": _addresses_published_at(view, changes, at_wall),
         "desired": list(decision.desired),
         "rule": decision.rule,
         "endpoints": [],
@@ -156,8 +156,8 @@ def parse_past_time(text: str, now: Now) -> float:
 
 def _read_time(text: str, now: Now) -> float:
     try:
-        if text[-1:] in _UNITS and text[:-1].isascii() and text[:-1].isdecimal():
-            return now.wall - int(text[:-1][:9]) * _UNITS[text[-1]]
+        if text[-1:] in _UNIT_SECONDS and text[:-1].isascii() and text[:-1].isdecimal():
+            return now.wall - int(text[:-1][:9]) * _UNIT_SECONDS[text[-1]]
         if len(text) <= 12 and text[2:3] == ":":
             time_wall = now.wall - now.wall % 86400 + to_second_of_day(text.removesuffix("Z"))
             return time_wall if time_wall <= now.wall else time_wall - 86400
@@ -181,7 +181,7 @@ def _newest_plan(changes: list[ChangeView]) -> str | None:
     return max(planned, key=lambda change: change.created_wall).plan_id if planned else None
 
 
-def _published_at(
+def _addresses_published_at(
     view: LoadBalancerView, changes: list[ChangeView], at_wall: float
 ) -> list[str] | None:
     """Return the addresses that were in DNS at ``at_wall``, by undoing all later writes."""

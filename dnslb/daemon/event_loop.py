@@ -75,7 +75,7 @@ class Dispatcher:
         self.settings = settings
         self._contexts: dict[str, WorkerContext] = {}
         self._verifiers = verifiers
-        self._finders: dict[str, ZoneFinder] = {}
+        self._zone_finders: dict[str, ZoneFinder] = {}
         self._workers: dict[tuple[str, str], ZoneWorker] = {}
         self._verifier_by_zone: dict[str, Verifier] = {}
         self._nursery: trio.Nursery | None = None
@@ -87,7 +87,7 @@ class Dispatcher:
         """
         self._workers = {key: worker for key, worker in self._workers.items() if key[0] != provider}
         self._contexts[provider] = context
-        finder = self._finders[provider] = ZoneFinder(context)
+        finder = self._zone_finders[provider] = ZoneFinder(context)
         if self._nursery is not None:
             self._nursery.start_soon(finder.run)
 
@@ -95,7 +95,7 @@ class Dispatcher:
         """Run the zone finders, and a worker for each zone requested so far, until cancelled."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
-            for finder in self._finders.values():
+            for finder in self._zone_finders.values():
                 nursery.start_soon(finder.run)
             task_status.started()
             await trio.sleep_forever()
@@ -110,7 +110,7 @@ class Dispatcher:
             self._nursery.start_soon(worker.run)
         return worker
 
-    def recall_nowait(self, zone: str) -> None:
+    def cancel_plan_nowait(self, zone: str) -> None:
         """Cancel the zone's plan if it has not been sent yet.
 
         Every provider is asked, because a reload may have moved the zone to another provider since
@@ -118,14 +118,14 @@ class Dispatcher:
         """
         for provider in self._contexts:
             if (worker := self._workers.get((provider, zone))) is not None:
-                worker.recall_nowait()
+                worker.cancel_plan_nowait()
 
-    def find_nowait(self, names: Iterable[str]) -> None:
+    def find_zones_nowait(self, names: Iterable[str]) -> None:
         by_provider: dict[str, list[str]] = {}
         for name in names:
             by_provider.setdefault(self.settings.provider_of(name).name, []).append(name)
         for provider, provider_names in by_provider.items():
-            self._finders[provider].find_nowait(provider_names)
+            self._zone_finders[provider].find_zones_nowait(provider_names)
 
     def expect_nowait(self, zone: str, expected: Mapping[RRsetKey, ExpectedRRset]) -> None:
         """Pass the zone's expected records to its provider's verifier
@@ -402,7 +402,7 @@ class Reconciler:
         self._commits = commits
         self._elector = elector
         self._log = log
-        self._publish = publish
+        self._publish_status = publish
         self._deliver_reply = deliver_reply
         self._use_endpoints = use_endpoints
         self._use_names = use_names
@@ -477,13 +477,13 @@ class Reconciler:
     def _execute(self, action: Action) -> None:  # noqa: C901 - a flat match
         match action:
             case PublishStatus(status):
-                self._publish(status)
+                self._publish_status(status)
             case Log(entry):
                 self._log.append(entry)
             case ApplyPlan(plan):
                 self._zones.worker(plan.zone).apply_nowait(plan)
             case CancelWrite(zone):
-                self._zones.recall_nowait(zone)
+                self._zones.cancel_plan_nowait(zone)
             case ExpediteZone(zone):
                 self._zones.worker(zone).expedite_nowait()
             case ClaimMarker(zone, token, names):
@@ -491,7 +491,7 @@ class Reconciler:
             case ReadZone(zone) | ReadMarker(zone):
                 self._zones.worker(zone).read_nowait(action)
             case FindZones(names):
-                self._zones.find_nowait(names)
+                self._zones.find_zones_nowait(names)
             case VerifyPropagation(zone, expected):
                 self._zones.expect_nowait(zone, expected)
             case PublishMonitorList():

@@ -24,7 +24,7 @@ from dnslb.model.state.decision_settings import Settings
 from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.clock import Clock
 from dnslb.net.watchable import Watchable
-from dnslb.ports import Alerts, Deliver, MonitorListStore, Source
+from dnslb.ports import Alerts, DeliverReport, MonitorListStore, Source
 
 CHECKS_LATE = Kind.CHECKS_LATE
 CHECK_S_MAX = 5.0
@@ -45,7 +45,7 @@ class HealthSources:
         config: Config,
         clock: Clock,
         settings: Settings,
-        deliver: Deliver,
+        deliver: DeliverReport,
         share_report: Callable[[Report], None],
         alerts: Alerts,
         counters: Counters,
@@ -56,7 +56,7 @@ class HealthSources:
         self._settings = settings
         self._deliver = deliver
         self._share_report = share_report
-        self._new_failures = NewFailureDetector()
+        self._failure_detector = NewFailureDetector()
         self._certificates = ExpiringCertificates(alerts)
         self._origin_alerts = ResponseOriginAlerts(alerts)
         self._notices = ServiceCheckNotices(alerts)
@@ -126,7 +126,7 @@ class HealthSources:
             self._certificates.set_own_expiries(self._prober.expiring_client_certificates)
         self._origin_alerts.add_report(report, self._settings.agents, self._settings.loadbalancers)
         self._notices.add_report(report, self._settings.agents)
-        if new_failures := self._new_failures.add_report(report):
+        if new_failures := self._failure_detector.add_report(report):
             self._request_rechecks(new_failures, report.agent)
         # Yield, so that the report is sent to the other members before the local controller spends
         # time on it.

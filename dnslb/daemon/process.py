@@ -25,8 +25,8 @@ from dnslb.daemon.instance import Instance
 from dnslb.daemon.reload import Reloader, supervisor_status
 from dnslb.errors import DnslbError, LocalError, leaf_exceptions
 from dnslb.net.system.fd_limit_and_malloc import (
+    configure_malloc,
     raise_descriptor_limit,
-    return_freed_memory,
     trim_heap,
 )
 from dnslb.net.system.file_io_timeouts import BackgroundCall
@@ -35,7 +35,7 @@ from dnslb.net.system.sdnotify import SystemdNotifier
 
 log = logging.getLogger(__name__)
 
-EXIT_S_MAX = 4.8
+EXIT_TIMEOUT_S = 4.8
 FINAL_LOG_S_MAX = 0.1
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
@@ -49,13 +49,13 @@ def run_process(config: Config, load: Load) -> int:
     ``load`` rereads the configuration. The caller has already set up logging and logged the
     configuration's warnings.
     """
-    if not config.with_templates and not config.provider_configs:
+    if not config.lbs_and_templates and not config.provider_configs:
         log.warning(
             "no load balancer (--lb) and no DNS provider (--provider) is configured, so there is "
             "nothing to publish"
         )
     raise_descriptor_limit()
-    return_freed_memory()
+    configure_malloc()
     try:
         trio.run(partial(_main, config, load))
     except DnslbError as error:
@@ -145,7 +145,7 @@ async def _reload_on_sighup(signals: Signals, instance: Instance, reloader: Relo
 
 async def _stop_on_signal(signals: Signals, instance: Instance, notifier: SystemdNotifier) -> None:
     log.info("received %s: stopping", signal.Signals(await anext(signals)).name)
-    notifier.stopping("stopping")
+    notifier.notify_stopping("stopping")
     instance.stop()
     log.warning("received %s again: exiting immediately", signal.Signals(await anext(signals)).name)
     _exit_now()
@@ -165,7 +165,7 @@ def _start_exit_watchdog() -> None:
 
 
 class _ExitWatchdog:
-    """Forces the process to exit `EXIT_S_MAX` seconds after a stop signal.
+    """Forces the process to exit `EXIT_TIMEOUT_S` seconds after a stop signal.
 
     The signal is passed to the watchdog thread through a pipe, because a signal handler must not
     take a lock that the main thread may hold.
@@ -191,7 +191,7 @@ class _ExitWatchdog:
 
     def wait_and_exit(self) -> None:
         os.read(self._read_fd, 1)
-        time.sleep(EXIT_S_MAX)
+        time.sleep(EXIT_TIMEOUT_S)
         with contextlib.suppress(TimeoutError):
             # Limit the time for the last log line, since a hung thread may hold the log's lock.
             BackgroundCall(_log_forced_exit).result(FINAL_LOG_S_MAX / 2)
@@ -199,7 +199,7 @@ class _ExitWatchdog:
 
 
 def _log_forced_exit() -> None:
-    log.error("shutdown did not finish within %g s; forcing exit", EXIT_S_MAX)
+    log.error("shutdown did not finish within %g s; forcing exit", EXIT_TIMEOUT_S)
 
 
 def _exit_now() -> None:

@@ -68,7 +68,7 @@ def _differences(old: Config, new: Config, prefix: str) -> Iterator[tuple[str, s
         yield table, f"{table} has changed: {_RESTART_REQUIRED}"
 
 
-def change_of_providers(old: Config, new: Config) -> str | None:
+def provider_change_error(old: Config, new: Config) -> str | None:
     """Return why a change of providers prevents any reload until a restart, or None if it does not.
 
     A reload can add and remove ``[provider.NAME]`` tables, but cannot change a provider's type.
@@ -195,10 +195,10 @@ async def reload(instance: Instance, load: Callable[[], Config]) -> CommandReply
         # Parse in a thread: thousands of endpoints would block the event loop for too long.
         config = await trio.to_thread.run_sync(load, abandon_on_cancel=True)
     except ConfigProblems as problems:
-        _refuse(instance, problems)
+        _reject_reload(instance, problems)
         return CommandReply(False, (f"{_REJECTED_MESSAGE}:", *map(str, problems.problems)))
     _reconfigure_logging(config, running_config)
-    reason = change_of_providers(running_config, config)
+    reason = provider_change_error(running_config, config)
     if reason is not None:
         log.error("%s", reason)
         sentence = f"{_REJECTED_MESSAGE}. Cause: {reason}"
@@ -241,7 +241,7 @@ def leader_with_other_config(cluster: ClusterView, digest: str) -> str | None:
     return None
 
 
-def _refuse(instance: Instance, problems: ConfigProblems) -> None:
+def _reject_reload(instance: Instance, problems: ConfigProblems) -> None:
     for problem in problems.problems:
         log.error("%s", problem)
     count = len(problems.problems)

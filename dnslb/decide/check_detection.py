@@ -32,7 +32,7 @@ from dnslb.model.current_time import Now
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.state.stored_state import RecordAutoChecks
 
-RELEARN_S = 30.0
+REDETECT_S = 30.0
 """How long all servers must be down and respond differently before their check is replaced."""
 _RETRY_S = 5.0
 _NAMES_PER_BATCH = 100
@@ -40,7 +40,7 @@ _NAMES_PER_S = 500.0
 
 
 @dataclass(frozen=True, slots=True)
-class NotSaved:
+class CheckNotSaved:
     """The detected check could not be stored."""
 
     error: str
@@ -48,7 +48,7 @@ class NotSaved:
 
 @dataclass(frozen=True, slots=True)
 class StartedResponding:
-    """The servers have begun to respond over HTTP, but not yet for `RELEARN_S`."""
+    """The servers have begun to respond over HTTP, but not yet for `REDETECT_S`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +73,7 @@ class ChangedResponse:
     results: list[DetectionResult]
 
 
-DetectionProblem = NotSaved | StartedResponding | NoPage | NeverPassed | ChangedResponse
+DetectionProblem = CheckNotSaved | StartedResponding | NoPage | NeverPassed | ChangedResponse
 
 
 class CheckDetector:
@@ -85,7 +85,7 @@ class CheckDetector:
 
     def __init__(self) -> None:
         # The auto-detected checks that are stored and in effect, by name.
-        self.active: AutoChecks = {}
+        self.checks: AutoChecks = {}
         # The current detection problem, for each name that has a problem.
         self.problems: dict[str, DetectionProblem] = {}
         # The names whose entry in ``problems`` changed; the status builder clears this set.
@@ -115,7 +115,7 @@ class CheckDetector:
         self._incomplete_lbs = {
             lb.name: lb
             for lb in lbs
-            if lb.name not in self.active or lb.visits.asked or lb.visits.unseen
+            if lb.name not in self.checks or lb.visits.asked or lb.visits.unseen
         }
         self._quorum = settings.quorum
         self._last_results = []
@@ -128,7 +128,7 @@ class CheckDetector:
 
     def adopt(self, checks: AutoChecks) -> bool:
         """Put the stored checks into effect, and return whether they changed."""
-        old_checks, self.active = self.active, checks
+        old_checks, self.checks = self.checks, checks
         return checks != old_checks
 
     def detect(
@@ -153,7 +153,7 @@ class CheckDetector:
         for name in sorted(names.union(self._candidate_checks)):
             problem = self._detect_one(balancers[name], details, now)
             if name in self._unstored_checks and self._commit_error:
-                problem = NotSaved(self._commit_error)
+                problem = CheckNotSaved(self._commit_error)
             self._set_problem(name, problem)
 
     def _set_problem(self, name: str, problem: DetectionProblem | None) -> None:
@@ -170,7 +170,7 @@ class CheckDetector:
     ) -> DetectionProblem | None:
         """Run detection for one load balancer, and return its problem, if it has one."""
         lb = balancer.lb
-        stored_check = self.active.get(lb.name)
+        stored_check = self.checks.get(lb.name)
         if stored_check is None or stored_check.way.protocol == "tcp":
             results = self._agreed_responses(lb, details)
             check = detect_check(results)
@@ -234,21 +234,21 @@ class CheckDetector:
             self._unstored_checks[lb.name] = _to_detected_check(check, results)
 
     def _is_stable(self, name: str, check: AutoCheck | None, now: Now) -> bool:
-        """Return whether detection has given the same new check for at least `RELEARN_S`."""
+        """Return whether detection has given the same new check for at least `REDETECT_S`."""
         if check is None:
             self._candidate_checks.pop(name, None)
             return False
         if self._candidate_checks.get(name, (None, 0.0))[0] != check:
             self._candidate_checks[name] = check, now.mono
-        return now.mono >= self._candidate_checks[name][1] + RELEARN_S
+        return now.mono >= self._candidate_checks[name][1] + REDETECT_S
 
     def next_due(self, now: Now) -> float | None:
         """Return the next time at which a changed check becomes stable or a failed commit may be
         retried.
 
-        A newly detected check is stable once it has stayed the same for `RELEARN_S`.
+        A newly detected check is stable once it has stayed the same for `REDETECT_S`.
         """
-        deadlines = [since_mono + RELEARN_S for _, since_mono in self._candidate_checks.values()]
+        deadlines = [since_mono + REDETECT_S for _, since_mono in self._candidate_checks.values()]
         deadlines.append(self._not_before_mono)
         return min((deadline for deadline in deadlines if deadline > now.mono), default=None)
 
@@ -258,7 +258,7 @@ class CheckDetector:
         A dry run uses this to apply new checks without storing them.
         """
         checks, self._unstored_checks = self._unstored_checks, {}
-        return {**self.active, **checks}
+        return {**self.checks, **checks}
 
     def propose(self, store: StoreClient, now: Now) -> list[Commit]:
         """Return a state commit with the newly auto-detected checks, or [] if none is needed now.
@@ -270,10 +270,10 @@ class CheckDetector:
         changes: dict[str, StoredAutoCheck | None] = {
             name: check
             for name, check in self._unstored_checks.items()
-            if self.active.get(name) != check
+            if self.checks.get(name) != check
         }
         if store.may_delete_unused:
-            changes |= dict.fromkeys(self.active.keys() - self._configured_names)
+            changes |= dict.fromkeys(self.checks.keys() - self._configured_names)
         self._unstored_checks.clear()
         if not changes:
             return []
@@ -296,7 +296,7 @@ class CheckDetector:
         return [
             (name, check.way, self._paths.get(name, "/"))
             for name, check in changes.items()
-            if check is not None and (name not in self.active or self.active[name].way != check.way)
+            if check is not None and (name not in self.checks or self.checks[name].way != check.way)
         ]
 
     def on_commit_failed(self, ticket: int, error: str, now: Now) -> bool:

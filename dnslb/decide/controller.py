@@ -150,7 +150,7 @@ class Controller:
             self._writer.active_configuration,
         )
         self._lease: Lease | None = None
-        self._fenced_out: FencedOutLease | None = None
+        self._fenced_out_lease: FencedOutLease | None = None
         self._actions: list[Action] = []
         # The zones for which the verifier reported in this pass.
         self._verifier_reported_zones: set[str] = set()
@@ -206,7 +206,7 @@ class Controller:
         self._zones.changed |= self._verifier_reported_zones
         self._verifier_reported_zones.clear()
         is_leader = self._lease is not None
-        if not (is_leader or self._settings.dry_run or self._fenced_out is not None):
+        if not (is_leader or self._settings.dry_run or self._fenced_out_lease is not None):
             self._zones.on_lease_lost()
         self._actions += yield from self._writer.verify(is_leader, now)
         self._actions += self._log.drain()
@@ -307,8 +307,8 @@ class Controller:
         if self._reads_zones:
             self._store.undeclared.note_discovery(event.found, event.readable)
         if self._settings.dry_run:
-            targets = {**self._discovery.active, **event.found}
-            self._apply_stored_discovery(targets, self._check_detector.active, now)
+            targets = {**self._discovery.targets, **event.found}
+            self._apply_stored_discovery(targets, self._check_detector.checks, now)
         elif self._lease is not None:
             self._discovery.add(event.found)
 
@@ -384,9 +384,9 @@ class Controller:
         if result.error is not None:
             return
         command, accepted = result.command, result.accepted
-        if accepted.reread:
-            self._zones.reread(accepted.reread)
-            self._writer.planner.repair_backoff.reset(accepted.reread)
+        if accepted.reread_zones:
+            self._zones.reread(accepted.reread_zones)
+            self._writer.planner.repair_backoff.reset(accepted.reread_zones)
         if command.kind == "release":
             released_names = (*self._released_names, *accepted.lbs, *accepted.names_to_forget)
             self._released_names = released_names[-_RELEASED_NAMES_MAX:]
@@ -441,7 +441,7 @@ class Controller:
         self._check_detector.detect(self._balancers.by_name, names, self._agents.details(), now)
         if self._settings.dry_run:
             self._apply_stored_discovery(
-                self._discovery.active, self._check_detector.take_for_dry_run(), now
+                self._discovery.targets, self._check_detector.take_for_dry_run(), now
             )
 
     def _configure(self, settings: Settings, now: Now) -> Generator[None, None, None]:
@@ -451,10 +451,10 @@ class Controller:
         named = self._store.decisions.settings
         if named.naming:
             self._actions.append(UseNames(named))
-        settings = named.with_discovered(self._discovery.active, self._check_detector.active)
+        settings = named.with_discovered(self._discovery.targets, self._check_detector.checks)
         settings = with_removed_endpoints(settings, old_settings, self._store.owned_addresses)
         self._settings = settings
-        self._actions.append(UseEndpoints(settings, self._discovery.active))
+        self._actions.append(UseEndpoints(settings, self._discovery.targets))
         moved = self._zones.configure(settings)
         self._gate.start(now)
         self._agents.configure(settings)
@@ -490,13 +490,13 @@ class Controller:
         for key, owned_rrset in self._store.decisions.owned.items():
             if self._zones.may_be_in(key.name, owned_rrset.zone):
                 owned_names.add(key.name)
-                if key.name not in self._zones.of_owner:
+                if key.name not in self._zones.name_zones:
                     self._zones.assign_name(key.name, owned_rrset.zone)
         listed_names = self._relocation.listed_names.items()
         local_names = {name for name, zone in listed_names if self._zones.may_be_in(name, zone)}
         self._zones.track_names(self._balancers.by_name.keys() | owned_names | local_names)
         for name, balancer in self._balancers.by_name.items():
-            balancer.zone = self._zones.of_owner.get(name)
+            balancer.zone = self._zones.name_zones.get(name)
 
     def _on_state_replaced(self, now: Now) -> None:
         """Evaluate everything again after the stored state was loaded or taken over."""
@@ -513,11 +513,11 @@ class Controller:
         If this instance was fenced out under the lease's token, the lease is treated as lost even
         if the elector still reports it.
         """
-        if lease is not None and self._fenced_out is not None:
-            if lease.token == self._fenced_out.token:
+        if lease is not None and self._fenced_out_lease is not None:
+            if lease.token == self._fenced_out_lease.token:
                 lease = None
             else:
-                self._fenced_out = None
+                self._fenced_out_lease = None
         old_lease, self._lease = self._lease, lease
         if lease is None:
             if old_lease is not None:
@@ -543,7 +543,7 @@ class Controller:
         """
         if failure.kind == "fenced" and self._lease is not None:
             reason = failure.sentence
-            self._fenced_out = FencedOutLease(self._lease.token, reason)
+            self._fenced_out_lease = FencedOutLease(self._lease.token, reason)
             self._actions.append(GiveUpLease(reason))
             self._set_lease(None, now)
 
@@ -581,7 +581,7 @@ class Controller:
             self._context(now),
             evaluated_names,
             self._balancers.vote_count,
-            self._fenced_out,
+            self._fenced_out_lease,
             self._log.counters,
             self._actions,
         )

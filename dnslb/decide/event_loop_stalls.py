@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dnslb.model.current_time import Now
-from dnslb.model.votes.health import STALL_S
+from dnslb.model.votes.health import STALL_THRESHOLD_S
 
 
 class StallTracker:
@@ -21,14 +21,14 @@ class StallTracker:
 
     def check_deadline(self, deadline: float | None, now: Now) -> float:
         """Return the seconds to deduct if a stall made the controller miss ``deadline``, or 0."""
-        if deadline is None or now.mono - deadline <= STALL_S:
+        if deadline is None or now.mono - deadline <= STALL_THRESHOLD_S:
             return 0.0
-        self._deducted_s = now.mono - deadline + STALL_S
+        self._deducted_s = now.mono - deadline + STALL_THRESHOLD_S
         return self._deducted_s
 
     def record_stall(self, stalled_s: float) -> float:
         """Return the seconds of a stall that remain to be deducted, which may be negative."""
         # Deduct slightly less than the whole stall. Otherwise the `down-after` timers would never
         # expire on a host that stalls constantly, and dnslb could never fail over there.
-        remaining_s, self._deducted_s = stalled_s - STALL_S - self._deducted_s, 0.0
+        remaining_s, self._deducted_s = stalled_s - STALL_THRESHOLD_S - self._deducted_s, 0.0
         return remaining_s

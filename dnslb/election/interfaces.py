@@ -20,12 +20,12 @@ NewestEpoch = Callable[[], Awaitable[int]]
 Probe = Callable[[ProbeRequest], Awaitable[ProbeReply]]
 
 
-async def _no_marker() -> int:
+async def _zero_epoch() -> int:
     """Return epoch 0, the default when there is no zone to read an ownership marker from."""
     return 0
 
 
-async def _no_provider(request: ProbeRequest) -> ProbeReply:
+async def _empty_probe_reply(request: ProbeRequest) -> ProbeReply:
     return ProbeReply({})
 
 
@@ -84,7 +84,7 @@ class DaemonServices:
     """Called with the configuration digest that all voters share ("" if they differ), and the
     members that are not known to support CNAME targets.
     """
-    newest_epoch: NewestEpoch = _no_marker
+    newest_epoch: NewestEpoch = _zero_epoch
     """Returns the highest epoch among our readable ownership markers, or 0 if there is none."""
-    probe: Probe = _no_provider
+    probe: Probe = _empty_probe_reply
     """Probes the DNS providers on behalf of the leader."""

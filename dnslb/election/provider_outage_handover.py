@@ -30,7 +30,7 @@ one success fewer is required, because its probes are many seconds apart.
 """
 RECOVERY_WINDOW_S = 600.0
 BACKOFF_S_MAX = 600.0
-_BACKOFF = Backoff(first_s=30.0, max_s=BACKOFF_S_MAX, jitter=0.0)
+_BACKOFF = Backoff(initial_s=30.0, max_s=BACKOFF_S_MAX, jitter=0.0)
 _BACKOFF_RESET_S = 3 * BACKOFF_S_MAX
 """After this many seconds without a handover, the backoff resets to its first step."""
 
@@ -101,7 +101,7 @@ class HandoverPolicy:
         recovery_count = sum(mono - at < RECOVERY_WINDOW_S for at in self._recovery_times)
         return SUCCESSES_MIN + recovery_count // 2
 
-    def lost_providers(self, mono: float) -> set[str]:
+    def failed_providers(self, mono: float) -> set[str]:
         """Return the providers whose outage has lasted long enough to justify a handover."""
         threshold = self.successes_needed(mono)
         return {provider for provider, outage in self.outages.items() if outage.rounds > threshold}
@@ -118,7 +118,7 @@ class HandoverPolicy:
         """
         if self.is_backing_off(mono):
             return None
-        lost, needed = self.lost_providers(mono) & is_limited.keys(), self.successes_needed(mono)
+        lost, needed = self.failed_providers(mono) & is_limited.keys(), self.successes_needed(mono)
         gains = {
             member: sum(reply.successes.get(name, 0) >= needed - is_limited[name] for name in lost)
             for member, reply in replies.items()

@@ -15,10 +15,10 @@ WALL_JUMP_S = 1.0
 """A wall clock jump larger than this invalidates the lease. NTP slewing stays far below it."""
 
 PAUSE_S_MIN, PAUSE_S_MAX = 10.0, 300.0
-_PAUSE_BACKOFF = Backoff(first_s=PAUSE_S_MIN, max_s=PAUSE_S_MAX, jitter=0.0)
+_PAUSE_BACKOFF = Backoff(initial_s=PAUSE_S_MIN, max_s=PAUSE_S_MAX, jitter=0.0)
 
 
-def was_clock_set(previous_now: Now, now: Now) -> bool:
+def did_clock_jump(previous_now: Now, now: Now) -> bool:
     """Return whether the wall clock jumped enough to invalidate a lease (`safety.md` 1.1)."""
     return abs(wall_jump_s(previous_now, now)) > WALL_JUMP_S
 
@@ -32,12 +32,12 @@ class ResignationBackoff:
 
     def __init__(self) -> None:
         self._count = 0
-        self._last_at = -math.inf
+        self._last_resigned_at = -math.inf
 
     def add(self, reason: str, mono: float) -> tuple[float, str]:
         """Record a resignation; return the backoff in seconds and a message for the event log."""
-        is_stable = mono - self._last_at > 2 * PAUSE_S_MAX
-        self._count, self._last_at = 1 if is_stable else self._count + 1, mono
+        is_stable = mono - self._last_resigned_at > 2 * PAUSE_S_MAX
+        self._count, self._last_resigned_at = 1 if is_stable else self._count + 1, mono
         pause_s = _PAUSE_BACKOFF.delay_s(self._count, 0.0)
         text = (
             f"this instance gave up the lease and will not update DNS for {pause_s:.0f} s: {reason}"

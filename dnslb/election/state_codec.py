@@ -16,8 +16,8 @@ import msgspec
 
 from dnslb.compat.address_override_encoding import decode_override, encode_override
 from dnslb.compat.stored_state import (
+    StoredConfigDigests,
     StoredFlaps,
-    StoredPrecedent,
     decode_auto_checks,
     decode_flaps,
     decode_places,
@@ -132,16 +132,16 @@ class _StateDocument(msgspec.Struct, forbid_unknown_fields=True):
     held: list[tuple[str, str, HeldWithdrawals]]
     flaps: list[tuple[str, str, StoredFlaps]]
     episodes: int
-    precedent: StoredPrecedent = msgspec.field(default_factory=StoredPrecedent)
+    precedent: StoredConfigDigests = msgspec.field(default_factory=StoredConfigDigests)
     additions: _Additions | msgspec.UnsetType = msgspec.UNSET
 
 
 _OwnedRow = tuple[str, str, OwnedRRset]
-_ROWS_KEPT_MAX = 50_000
+_ROW_CACHE_MAX = 50_000
 
 _encoder = msgspec.json.Encoder(order="deterministic")
 _envelope_decoder = msgspec.json.Decoder(_Envelope)
-_contents = msgspec.json.Decoder(_StateDocument)
+_decoder = msgspec.json.Decoder(_StateDocument)
 _owned_row_decoder = msgspec.json.Decoder(_OwnedRow)
 _owned_rows_decoder = msgspec.json.Decoder(list[_OwnedRow])
 _format_decoder = msgspec.json.Decoder(_Format)
@@ -158,7 +158,7 @@ def to_bytes(saved_state: SavedState, *, was_stored: bool = False) -> bytes:
         # Leave the owned records out of the round-trip check: `_to_row` verified each record when
         # it was first encoded.
         owned_rrsets = saved_state.state.checkpoint.owned
-        if not was_stored and _from_content(_contents.decode(content), owned_rrsets) != saved_state:
+        if not was_stored and _from_content(_decoder.decode(content), owned_rrsets) != saved_state:
             raise StoreError(
                 "The state was not saved because of an internal encoding error; please report "
                 "this bug."
@@ -204,7 +204,7 @@ def _decode(data: bytes, origin: str, error_phrase: str, advice: str) -> SavedSt
         envelope = _envelope_decoder.decode(data)
         if _digest(bytes(envelope.content)) != envelope.digest:
             raise StoreError(f"{origin} {error_phrase}: checksum mismatch. {advice}.")
-        content = _contents.decode(envelope.content)
+        content = _decoder.decode(envelope.content)
         rows = _owned_rows_decoder.decode(content.owned)
         return _from_content(content, {RRsetKey(name, rtype): rrset for name, rtype, rrset in rows})
     except (msgspec.MsgspecError, ValueError, RecursionError) as e:
@@ -271,7 +271,7 @@ def _to_content(saved_state: SavedState) -> _StateDocument:
         held=[(*key, hold) for key, hold in guard.held.items()],
         flaps=[(*member, encode_flaps(flaps)) for member, flaps in guard.flaps.items()],
         episodes=guard.episodes,
-        precedent=StoredPrecedent(
+        precedent=StoredConfigDigests(
             checkpoint.precedent.digest,
             checkpoint.precedent.prints,
             operator.history or msgspec.UNSET,
@@ -280,7 +280,7 @@ def _to_content(saved_state: SavedState) -> _StateDocument:
     )
 
 
-@lru_cache(_ROWS_KEPT_MAX)
+@lru_cache(_ROW_CACHE_MAX)
 def _to_row(key: RRsetKey, rrset: OwnedRRset) -> bytes:
     row = _encoder.encode((*key, rrset))
     if _owned_row_decoder.decode(row) != (*key, rrset):

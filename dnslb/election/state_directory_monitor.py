@@ -97,7 +97,7 @@ class StateDirectoryMonitor:
             try:
                 await self._repair()
             except LocalError as error:
-                self._set_taken(self.is_taken or error.in_use)
+                self._set_directory_taken(self.is_taken or error.in_use)
                 self._report(error)
 
     async def _repair(self) -> None:
@@ -111,7 +111,7 @@ class StateDirectoryMonitor:
         backup_path = await self._files.rewrite()
         self._problem = None
         self._alerts.clear(STATE_DIRECTORY)
-        self._set_taken(False)
+        self._set_directory_taken(False)
         text = (
             f"files in the state directory {path} were removed or replaced while dnslb was "
             "running; dnslb has restored its lock and the current state"
@@ -120,7 +120,7 @@ class StateDirectoryMonitor:
             text += f". dnslb found a different state file there and kept it as {backup_path}"
         self._record_event("state-store", text)
 
-    def _set_taken(self, is_taken: bool) -> None:
+    def _set_directory_taken(self, is_taken: bool) -> None:
         if is_taken != self.is_taken:
             self.is_taken = is_taken
             self.on_change()

@@ -54,14 +54,14 @@ class DecisionFilter:
                 self._endpoints.pop(name, None)
             case DnsChangeLine(change=change):
                 stripped_change = replace(change, reason="", error=_blank_out(change.error))
-                return self._if_new("change", change.id, DnsChangeLine(stripped_change))
+                return self._line_if_changed("change", change.id, DnsChangeLine(stripped_change))
             case AgentsLine(agents=agents):
-                return self._if_new(
+                return self._line_if_changed(
                     "agents", "", AgentsLine([a._replace(sentence="") for a in agents])
                 )
             case AlertListLine(rows=alert_lines, gate=gate):
                 alerts = [alert._replace(sentence="", next="") for alert in alert_lines]
-                return self._if_new("alerts", "", AlertListLine(alerts, _blank_out(gate)))
+                return self._line_if_changed("alerts", "", AlertListLine(alerts, _blank_out(gate)))
             case _:
                 pass
         return line
@@ -75,10 +75,10 @@ class DecisionFilter:
             known.pop(id_, None)
         bare = structs.replace(line, sentence="", frozen=_blank_out(line.frozen), endpoints=updates)
         state = structs.replace(bare, wall=0.0, endpoints=[], gone=[])
-        is_new = self._if_new("lb", line.name, state) is not None
+        is_new = self._line_if_changed("lb", line.name, state) is not None
         return bare if is_new or updates or line.gone else None
 
-    def _if_new(self, kind: str, key: str, line: AnyLine) -> AnyLine | None:
+    def _line_if_changed(self, kind: str, key: str, line: AnyLine) -> AnyLine | None:
         previous_line, self._last_lines[kind, key] = self._last_lines.get((kind, key)), line
         return None if line == previous_line else line
 

@@ -60,7 +60,7 @@ class ChangeCollector:
                 self._has_members = is_cluster_settings(settings)
             case DnsChangeLine(change=change):
                 self._add_change(change)
-                self._note_write(change)
+                self._track_write(change)
             case StoredStateLine(at=now):
                 self._wall = now.wall
                 event = reader.try_decode(line)
@@ -98,7 +98,7 @@ class ChangeCollector:
             if change.state in OPEN_STATES:
                 self._changes_by_id[key] = replace(change, state="superseded")
 
-    def _note_write(self, change: ChangeView) -> None:
+    def _track_write(self, change: ChangeView) -> None:
         """Track which DNS writes may have been applied although the journal shows no confirmation.
 
         This includes failed writes, because those may still have taken effect. Their assumed time

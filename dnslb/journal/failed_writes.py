@@ -26,8 +26,8 @@ log = logging.getLogger(__name__)
 
 _WRITE_DELAY_S = 1.0
 """Assumed delay between a decision or zone read and the write that follows it."""
-_OUTCOMES = ("read", "written", "fence")
-_NO_LEASE = msgspec.json.encode(LeaseChanged(None))
+_OUTCOME_EVENTS = ("read", "written", "fence")
+_LEASE_LOST = msgspec.json.encode(LeaseChanged(None))
 
 
 class _Outcome(msgspec.Struct):
@@ -144,9 +144,9 @@ class _FailurePeriodBuilder:
                     writes = self.unconfirmed_writes.setdefault(change.zone, {})
                     writes[ongoing_failure.sent_wall] = ongoing_failure.read_wall
             case HeaderLine(first=True, wall=wall):
-                self._end_all(wall)
-            case GenericEventLine(name="lease", at=now, value=value) if bytes(value) == _NO_LEASE:
-                self._end_all(now.wall)
+                self._end_open_periods(wall)
+            case GenericEventLine(name="lease", at=now, value=value) if bytes(value) == _LEASE_LOST:
+                self._end_open_periods(now.wall)
             case GenericEventLine(name=name, value=value):
                 self._add_outcomes(line, [(name, value)])
             case EventBatchLine(events=events):
@@ -156,7 +156,7 @@ class _FailurePeriodBuilder:
 
     def _add_outcomes(self, step: InputLine, events: Sequence[tuple[str, msgspec.Raw]]) -> None:
         for name, value in events:
-            if name not in _OUTCOMES:
+            if name not in _OUTCOME_EVENTS:
                 continue
             try:
                 outcome = msgspec.json.decode(value, type=_Outcome)
@@ -200,12 +200,12 @@ class _FailurePeriodBuilder:
             ended_wall = min(period.read_wall, wall)
             self._ended_periods.append(FailurePeriod(zone, None, period.began_wall, ended_wall))
 
-    def _end_all(self, wall: float) -> None:
+    def _end_open_periods(self, wall: float) -> None:
         """End all open periods, because this instance stopped writing and another may take over."""
         for zone in list(self._ongoing_failures):
             self._end_period(zone, wall)
 
     def all_periods(self) -> Iterator[FailurePeriod]:
-        self._end_all(math.inf)
+        self._end_open_periods(math.inf)
         yield from self._ended_periods
         yield from self._refusal_periods.values()

@@ -13,7 +13,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.views.status import ChangeView
 from dnslb.sources.prober.scheduling.vote import FAILURE_GAP_S
 
-WRITES_MAX = 20
+SAMPLES_MAX = 20
 """How many of the latest writes are used to estimate the duration of the next one."""
 _TYPICAL_QUANTILE = 0.9
 
@@ -84,14 +84,14 @@ def measure_update_time(newest_first: Iterable[ChangeView]) -> DnsUpdateTime | N
 
     Returns None if this instance has not written anything recently.
     """
-    samples = [view for view in newest_first if view.decided_to_applied_s is not None][:WRITES_MAX]
+    samples = [view for view in newest_first if view.decided_to_applied_s is not None][:SAMPLES_MAX]
     if not samples:
         return None
-    durations_s = sorted(map(_took_s, samples))[: math.ceil(_TYPICAL_QUANTILE * len(samples))]
+    durations_s = sorted(map(_duration_s, samples))[: math.ceil(_TYPICAL_QUANTILE * len(samples))]
     return DnsUpdateTime(DurationRange(durations_s[0], durations_s[-1]), len(samples))
 
 
-def _took_s(change: ChangeView) -> float:
+def _duration_s(change: ChangeView) -> float:
     published_s = 0.0
     if change.published_wall is not None and change.applied_wall is not None:
         published_s = max(0.0, change.published_wall - change.applied_wall)

@@ -48,7 +48,7 @@ def file_number(path: Path) -> int:
     return int(path.name[:8])
 
 
-def _open_listed(path: Path) -> BufferedIOBase | None:
+def _open_journal_file(path: Path) -> BufferedIOBase | None:
     """Open a file that the writer may have compressed since it was listed; None if it has expired.
 
     The compressed file exists before the original is deleted, so this order cannot miss both.
@@ -69,7 +69,7 @@ def read_raw_lines(path: Path) -> Iterator[bytes]:
     A file that has expired since it was listed yields nothing. Raises `CorruptLine` when the rest
     of the file cannot be decompressed.
     """
-    if (file := _open_listed(path)) is None:
+    if (file := _open_journal_file(path)) is None:
         return
     with file:
         try:
@@ -120,7 +120,7 @@ class JournalFileWriter:
                 _compress(older_file)
         self._prune(wall)
 
-    def put(self, data: bytes) -> None:
+    def enqueue(self, data: bytes) -> None:
         """Queue data for `flush` without blocking."""
         self._write_queue.append(data)
 

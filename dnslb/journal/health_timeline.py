@@ -41,7 +41,7 @@ class TimelineReader:
             self.end()
             self._run_id = file.header.run
         for line in self._all_timelines() if file.header.jumped_s else ():
-            _shift(line, file.header.jumped_s)
+            _shift_transitions(line, file.header.jumped_s)
         for journal_line in read_lines(file.path, ("lb", "lb-gone"), and_last_step=True):
             if isinstance(journal_line, InputLine):
                 self._ended_wall = journal_line.at.wall
@@ -88,7 +88,7 @@ class TimelineReader:
             yield from endpoints.values()
 
 
-def _shift(line: list[StateTransition], seconds: float) -> None:
+def _shift_transitions(line: list[StateTransition], seconds: float) -> None:
     """Shift the current run's transitions by the size of a wall-clock jump, which preserves their
     durations.
     """

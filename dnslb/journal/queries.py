@@ -27,7 +27,7 @@ from dnslb.model.current_time import Now
 from dnslb.model.views.status import ChangeView, LogEntry, Status
 from dnslb.model.votes.availability import Timelines
 
-_PAUSE_S = 1.0
+_RUNNING_GRACE_S = 1.0
 """dnslb is assumed to have been running for this many seconds after a process's last
 journal entry.
 """
@@ -70,7 +70,7 @@ class JournalArchive:
                 raise HistoryUnavailable(f"the journal is corrupt after {then}: {line.why}")
             state.add(line)
         else:
-            if earlier_files[-1].is_last_known and wall > state.now.wall + _PAUSE_S:
+            if earlier_files[-1].is_last_known and wall > state.now.wall + _RUNNING_GRACE_S:
                 then = to_time(state.now.wall)
                 raise HistoryUnavailable(
                     f"no history is available after {then}, because the next journal file cannot "
@@ -89,7 +89,7 @@ class JournalArchive:
         not write the journal in between.
         """
         last_wall = state.now.wall
-        if wall <= last_wall + _PAUSE_S:
+        if wall <= last_wall + _RUNNING_GRACE_S:
             return
         if next_file.header.gap:
             raise HistoryUnavailable(
@@ -113,7 +113,7 @@ class JournalArchive:
         for file in all_files(self.directory):
             for line in read_lines(file.path):
                 state.add(line)
-                if isinstance(line, LoadBalancerLine) and state.published_of(line) is not None:
+                if isinstance(line, LoadBalancerLine) and state.published_ips(line) is not None:
                     known.add(line.name)
                 if basis[0] is not state.settings or basis[1] is not state.state:
                     basis = (state.settings, state.state)

@@ -184,7 +184,7 @@ class ReconstructedState:
     @property
     def published_addresses(self) -> dict[str, tuple[str, ...]]:
         """The addresses in DNS for each load balancer whose records are known."""
-        by_name = {line.name: self.published_of(line) for line in self._loadbalancers.values()}
+        by_name = {line.name: self.published_ips(line) for line in self._loadbalancers.values()}
         return {name: addresses for name, addresses in by_name.items() if addresses is not None}
 
     @property
@@ -269,7 +269,7 @@ class ReconstructedState:
             total=line.count,
             disputed=(),
             desired=tuple(line.desired),
-            published=self.published_of(line),
+            published=self.published_ips(line),
             rule=line.rule,
             sentence=line.sentence,
             frozen=line.frozen,
@@ -280,7 +280,7 @@ class ReconstructedState:
             declared_by=lb.declared_by,
         )
 
-    def published_of(self, line: LoadBalancerLine) -> tuple[str, ...] | None:
+    def published_ips(self, line: LoadBalancerLine) -> tuple[str, ...] | None:
         """Return the load balancer's addresses in DNS, or None if they are unknown.
 
         A follower does not read zones, so its result comes from the state that the leader stored.
@@ -299,4 +299,4 @@ def _zone(report: VerificationReport) -> ZoneView:
     fields.
     """
     served_addresses = dict(report.answered)
-    return ZoneView(report.zone, None, None, False, 0, None, None, answered=served_addresses)
+    return ZoneView(report.zone, None, None, False, 0, None, None, served_ips=served_addresses)

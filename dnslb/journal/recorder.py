@@ -34,7 +34,7 @@ log = logging.getLogger(__name__)
 QUEUE_LENGTH_MAX = 20_000
 """Maximum number of queued steps. On overflow, the whole queue is dropped."""
 WRITE_INTERVAL_S = 0.2
-_IDLE_S = 1.0
+_IDLE_POLL_S = 1.0
 """While idle, the interval between checks for a clock jump or a due sync."""
 SYNC_INTERVAL_S = 5.0
 """Interval between syncs.
@@ -44,10 +44,10 @@ Syncing more often would slow the state writes that decisions wait for.
 TIME_SLICE_S = 0.001
 RETRY_S = 60.0
 FILE_BYTES_MIN = 4 << 20
-FILE_BYTES_FACTOR = 4
+ROTATION_SIZE_FACTOR = 4
 """A file is rotated when it reaches this multiple of the size of its initial snapshot."""
 FINAL_FLUSH_S_MAX = 1.0
-JUMP_S_MIN = 1.0
+CLOCK_JUMP_S_MIN = 1.0
 
 
 class _Step(NamedTuple):
@@ -98,7 +98,7 @@ class JournalRecorder:
         alerts: Alerts,
     ) -> None:
         self._directory = directory
-        self.past = JournalArchive(directory)
+        self.archive = JournalArchive(directory)
         self._files = JournalFileWriter(directory, bytes_max, age_s_max)
         self._instance = instance
         self._version = version
@@ -151,11 +151,11 @@ class JournalRecorder:
             try:
                 await self._start_file(is_first=is_first)
                 self._alerts.clear(Kind.JOURNAL)
-                self.past.unwritten_since_wall = None
+                self.archive.unwritten_since_wall = None
                 await self._write_until_rotation()
             except Exception as error:  # noqa: BLE001 - the journal must never end the daemon
                 self._report_error(error)
-                self.past.unwritten_since_wall = self._written_wall
+                self.archive.unwritten_since_wall = self._written_wall
                 await trio.sleep(RETRY_S)
                 self._drop_queued()
             is_first = False
@@ -175,7 +175,7 @@ class JournalRecorder:
         )
 
     async def _start_file(self, *, is_first: bool) -> None:
-        now, jumped_s = self._clock.now(), 0.0 if is_first else self._jumped_s()
+        now, jumped_s = self._clock.now(), 0.0 if is_first else self._jump_s()
         wall = 0.0 if jumped_s else now.wall
         await trio.to_thread.run_sync(self._files.rotate, wall, abandon_on_cancel=True)
         header = HeaderLine(
@@ -193,13 +193,13 @@ class JournalRecorder:
         lines = [header] if is_first else chain([header], self._step_encoder.snapshot_lines())
         data = await self._encode_lines(iter(lines))
         self._written = len(data)
-        self._file_bytes_max = max(FILE_BYTES_MIN, FILE_BYTES_FACTOR * len(data))
+        self._file_bytes_max = max(FILE_BYTES_MIN, ROTATION_SIZE_FACTOR * len(data))
         await self._append(data)
 
     async def _write_until_rotation(self) -> None:
         """Append to the current file until it is full, steps are dropped or the clock jumps."""
         try:
-            while self._written < self._file_bytes_max and not (self._has_gap or self._jumped_s()):
+            while self._written < self._file_bytes_max and not (self._has_gap or self._jump_s()):
                 if self._queue:
                     await trio.sleep(WRITE_INTERVAL_S)
                 now = self._clock.now()
@@ -212,24 +212,24 @@ class JournalRecorder:
                     await trio.to_thread.run_sync(self._files.sync, abandon_on_cancel=True)
                 if not self._queue:
                     self._not_empty = trio.Event()
-                    with trio.move_on_at(next_tick(_IDLE_S)):
+                    with trio.move_on_at(next_tick(_IDLE_POLL_S)):
                         await self._not_empty.wait()
         except trio.Cancelled:
             with trio.move_on_after(FINAL_FLUSH_S_MAX, shield=True):
                 await self._append(await self._encode_lines(self._lines()))
             raise
 
-    def _jumped_s(self) -> float:
+    def _jump_s(self) -> float:
         """Return how far the wall clock has jumped since the current file was started, or 0.
 
         A jump requires a new file, because files are looked up by wall-clock time.
         """
         now = self._clock.now()
         jumped_s = now.wall - now.mono - self._offset_s
-        return jumped_s if abs(jumped_s) >= JUMP_S_MIN else 0.0
+        return jumped_s if abs(jumped_s) >= CLOCK_JUMP_S_MIN else 0.0
 
     async def _append(self, data: bytes) -> None:
-        self._files.put(data)
+        self._files.enqueue(data)
         self._written += len(data)
         await trio.to_thread.run_sync(self._files.flush, abandon_on_cancel=True)
 

@@ -28,17 +28,17 @@ from dnslb.journal.files import file_number
 from dnslb.journal.reader import JournalFile, all_files, read_lines
 from dnslb.model.dns.records import Plan
 
-_PLANS_KEPT = 10_000
+_CACHED_PLANS_MAX = 10_000
 
 
 class ReplayedStep(NamedTuple):
-    """The output lines of the event at ``wall``, as ``recorded`` and as produced ``again`` by the
+    """The output lines of the event at ``wall``, as ``recorded`` and as produced ``actual`` by the
     replay.
     """
 
     wall: float
     recorded: list[bytes]
-    again: list[bytes]
+    actual: list[bytes]
 
 
 class SkippedFile(NamedTuple):
@@ -78,7 +78,7 @@ class _ProcessReplay:
 
     def __init__(self) -> None:
         self._controller = Controller()
-        self._outputs = OutputWriter()
+        self._output_writer = OutputWriter()
         self._plans: dict[tuple[str, str], Plan] = {}
         self._file_number = 0
 
@@ -102,17 +102,17 @@ class _ProcessReplay:
                     yield pending_step
                 actions = self._controller.step(event, line.at)
                 self._remember_plans(actions)
-                replayed_lines = [to_bytes(output) for output in self._outputs.lines(actions)]
+                replayed_lines = [to_bytes(output) for output in self._output_writer.lines(actions)]
                 pending_step = ReplayedStep(line.at.wall, [], replayed_lines)
             elif pending_step is not None and _is_decision(line):
                 pending_step.recorded.append(to_bytes(line))
         if pending_step is not None:
             # A process that was killed may have recorded only part of its last step.
-            yield pending_step._replace(again=pending_step.again[: len(pending_step.recorded)])
+            yield pending_step._replace(actual=pending_step.actual[: len(pending_step.recorded)])
 
     def _remember_plans(self, actions: list[Action]) -> None:
         for action in actions:
             if isinstance(action, ApplyPlan):
                 self._plans[action.plan.zone, action.plan.id] = action.plan
-                if len(self._plans) > _PLANS_KEPT:
+                if len(self._plans) > _CACHED_PLANS_MAX:
                     del self._plans[next(iter(self._plans))]

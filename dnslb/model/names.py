@@ -101,7 +101,7 @@ def longest_zone(name: str, zones: Iterable[str]) -> str | None:
     return max((z for z in zones if is_within(name, z)), key=len, default=None)
 
 
-def of_closest_zone(name: str, values: Mapping[str, T]) -> T | None:
+def lookup_by_zone(name: str, values: Mapping[str, T]) -> T | None:
     """Look up the most specific zone of ``name`` in ``values``; the key "" is the default."""
     while name and name not in values:
         name = name.partition(".")[2]

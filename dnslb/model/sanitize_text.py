@@ -6,13 +6,13 @@ import re
 
 MESSAGE_LENGTH_MAX = 200
 EXCERPT_LENGTH_MAX = 80
-_MAY_BE_SECRET = re.compile(r"[@=]|pass|secret|token|key|credential", re.IGNORECASE)
+_SECRET_PATTERN = re.compile(r"[@=]|pass|secret|token|key|credential", re.IGNORECASE)
 
 
 def excerpt(response: str) -> str:
     """Return the start of a server's response as one line; "" if it might contain a secret."""
     text = bounded_message(response)
-    if _MAY_BE_SECRET.search(text[: 2 * EXCERPT_LENGTH_MAX]):
+    if _SECRET_PATTERN.search(text[: 2 * EXCERPT_LENGTH_MAX]):
         return ""
     return truncate(text, EXCERPT_LENGTH_MAX)
 

@@ -9,19 +9,19 @@ from dataclasses import dataclass
 class Backoff:
     """Exponential backoff with jitter.
 
-    The delay starts at ``first_s`` and is multiplied by ``factor`` after each failure, up to
+    The delay starts at ``initial_s`` and is multiplied by ``factor`` after each failure, up to
     ``max_s``. ``jitter`` (0 to 1) is the fraction of each delay that is random, which spreads out
     clients that failed together. Invalid parameters raise ValueError.
     """
 
-    first_s: float = 0.5
+    initial_s: float = 0.5
     max_s: float = 60.0
     factor: float = 2.0
     jitter: float = 0.5
 
     def __post_init__(self) -> None:
-        if not 0 < self.first_s <= self.max_s:
-            raise ValueError(f"first_s must be above 0 and at most max_s, not {self.first_s}")
+        if not 0 < self.initial_s <= self.max_s:
+            raise ValueError(f"first_s must be above 0 and at most max_s, not {self.initial_s}")
         if self.factor < 1:
             raise ValueError(f"factor must be at least 1, not {self.factor}")
         if not 0 <= self.jitter <= 1:
@@ -37,7 +37,7 @@ class Backoff:
         if not 0 <= fraction <= 1:
             raise ValueError(f"fraction must be between 0 and 1, not {fraction}")
         try:
-            full_delay_s = min(self.max_s, self.first_s * self.factor ** (attempt - 1))
+            full_delay_s = min(self.max_s, self.initial_s * self.factor ** (attempt - 1))
         except OverflowError:
             full_delay_s = self.max_s
         return full_delay_s * (1 - self.jitter + self.jitter * fraction)

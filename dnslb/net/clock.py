@@ -58,7 +58,7 @@ class FakeClock(Clock):
 mono_s = trio.current_time
 """Return trio's monotonic time in seconds. Works only inside a trio run."""
 
-_TICK_STRETCH = 1 + 1 / 256
+_TICK_PERIOD_FACTOR = 1 + 1 / 256
 """Ticks are slightly further apart than their period, so that a task that waits for N seconds to
 pass sees that at the Nth tick, even if it happens to run earlier within that tick.
 """
@@ -70,7 +70,7 @@ def next_tick(period_s: float) -> float:
     Tasks whose periods are multiples of each other get the same times, and so share a wake-up of
     the event loop, which costs more than most of them do.
     """
-    step_s = period_s * _TICK_STRETCH
+    step_s = period_s * _TICK_PERIOD_FACTOR
     # The margin keeps a rounding error from returning the current tick again.
     return math.floor(mono_s() / step_s + 1.000_001) * step_s
 
@@ -91,7 +91,7 @@ def wall_s() -> float:
     return time.time()
 
 
-OLDEST_WALL = 1_767_225_600.0
+PLAUSIBLE_WALL_MIN = 1_767_225_600.0
 """The earliest plausible time (2026-01-01).
 
 A clock that shows less is wrong, for example after a boot with a dead RTC battery.
@@ -191,7 +191,7 @@ class ChangeThrottle:
     def __init__(self, first_s: float, max_s: float) -> None:
         # Whether a change is waiting to be reported. The caller sets this, and `is_due` clears it.
         self.is_pending = False
-        self._first_s = self._pause_s = first_s
+        self._initial_s = self._pause_s = first_s
         self._max_s = max_s
         self._reported_mono = -math.inf
 
@@ -202,5 +202,5 @@ class ChangeThrottle:
             return False
         self.is_pending, self._reported_mono = False, mono
         is_repeat = elapsed_s < 2 * self._pause_s
-        self._pause_s = min(2 * self._pause_s, self._max_s) if is_repeat else self._first_s
+        self._pause_s = min(2 * self._pause_s, self._max_s) if is_repeat else self._initial_s
         return True

@@ -319,7 +319,7 @@ class ConnectionSlots:
     @contextmanager
     def occupy(self, account: Hashable) -> Iterator[trio.CancelScope]:
         """Occupy a slot. The yielded scope is cancelled if another connection needs the slot."""
-        self._make_room(account)
+        self._evict_if_full(account)
         scope = trio.CancelScope()
         self._occupied_slots.setdefault(account, {})[scope] = None
         try:
@@ -336,7 +336,7 @@ class ConnectionSlots:
             for scope in scopes:
                 scope.cancel()
 
-    def _make_room(self, account: Hashable) -> None:
+    def _evict_if_full(self, account: Hashable) -> None:
         account_slots = self._occupied_slots.get(account, {})
         if len(account_slots) >= self._per_account_max:
             _evict_oldest(account_slots)

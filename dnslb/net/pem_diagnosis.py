@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import re
 
-_BOUNDARY = re.compile(rb"-----(BEGIN|END) ([A-Z0-9 ]+)-----")
+_PEM_BOUNDARY = re.compile(rb"-----(BEGIN|END) ([A-Z0-9 ]+)-----")
 
 
-def find_damage(content: bytes, *, one_line_is_enough: bool = False) -> str | None:
+def describe_broken_block(content: bytes, *, one_line_is_enough: bool = False) -> str | None:
     """Describe the first broken PEM block as ``line 12: ...``, or return None if all are intact.
 
     Set ``one_line_is_enough`` if the consumer accepts a BEGIN marker in the middle of a line.
     """
     open_block: tuple[int, str] | None = None
-    for match in _BOUNDARY.finditer(content):
+    for match in _PEM_BOUNDARY.finditer(content):
         line, label = content.count(b"\n", 0, match.start()) + 1, match[2].decode().lower()
         if match[1] == b"END":
             open_block = None

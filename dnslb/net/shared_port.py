@@ -22,7 +22,7 @@ from dnslb.net.tls import accept_tls, describe_handshake_error
 
 HTTP_FIRST_BYTES = bytes(range(ord("A"), ord("Z") + 1))
 TLS_FIRST_BYTE = b"\x16"  # The first byte of a TLS handshake (RFC 8446 5.1).
-_NO_HTTP2 = "the client uses gRPC or HTTP/2, which this port does not support"
+_NO_HTTP2_MESSAGE = "the client uses gRPC or HTTP/2, which this port does not support"
 _CLOSED_ERRORS = (trio.BrokenResourceError, trio.ClosedResourceError, OSError)
 
 
@@ -170,7 +170,7 @@ class SharedPort:
         if not first_bytes:
             return None  # The client closed without sending data, as a TCP health check does.
         if first_bytes == PREFACE:
-            self._on_refused(RejectionReason.HTTP2, peer, _NO_HTTP2)
+            self._on_refused(RejectionReason.HTTP2, peer, _NO_HTTP2_MESSAGE)
             return None
         first_byte = first_bytes[:1]
         if first_byte in HTTP_FIRST_BYTES:
@@ -185,10 +185,10 @@ class SharedPort:
         self, stream: trio.abc.Stream, context: ssl.SSLContext, peer: PeerIdentity
     ) -> trio.SSLStream[trio.abc.Stream] | None:
         with trio.move_on_after(self._limits.handshake_s):
-            await self._wait_turn()
+            await self._throttle_handshake()
             try:
                 if await peek_is_preface(stream):
-                    self._on_refused(RejectionReason.HTTP2, peer, _NO_HTTP2)
+                    self._on_refused(RejectionReason.HTTP2, peer, _NO_HTTP2_MESSAGE)
                     return None
                 return await accept_tls(stream, context)
             except _CLOSED_ERRORS as error:
@@ -201,7 +201,7 @@ class SharedPort:
         self._on_refused(RejectionReason.HANDSHAKE_TIMEOUT, peer, "the TLS handshake took too long")
         return None
 
-    async def _wait_turn(self) -> None:
+    async def _throttle_handshake(self) -> None:
         """Wait until the rate limit allows another TLS handshake, serving the newest waiter first.
 
         A flood evicts the oldest connections, so in FIFO order none would survive until its turn.

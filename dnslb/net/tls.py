@@ -20,7 +20,7 @@ import trio
 
 from dnslb.errors import ConfigError
 from dnslb.net.clock import boot_s
-from dnslb.net.pem_diagnosis import find_damage
+from dnslb.net.pem_diagnosis import describe_broken_block
 from dnslb.net.system.file_io_timeouts import FILE_S_MAX, BackgroundCall, call_with_timeout
 
 log = logging.getLogger(__name__)
@@ -75,7 +75,7 @@ class CertificateNames:
         return self._uri_suffixes(ROLE_PREFIX)
 
     @property
-    def instances(self) -> frozenset[str]:
+    def member_ids(self) -> frozenset[str]:
         """The member ids that the certificate is valid for, from its ``urn:dnslb:instance:ID``
         URIs.
         """
@@ -92,10 +92,10 @@ class CertificateNames:
         if MEMBER not in self.roles:
             roles_text = f"role {', '.join(sorted(self.roles))}" if self.roles else "no role"
             return f"the certificate of {peer} has {roles_text}, but the role member is required"
-        if instance_id not in self.instances:
-            if not self.instances:
+        if instance_id not in self.member_ids:
+            if not self.member_ids:
                 return f"the certificate of {peer} has no member id (expected {instance_id!r})"
-            ids = ", ".join(map(repr, sorted(self.instances)))
+            ids = ", ".join(map(repr, sorted(self.member_ids)))
             return f"the certificate is for member {ids}, not for {instance_id!r}"
         return None
 
@@ -223,7 +223,7 @@ def _load(context: ssl.SSLContext, files: TlsFiles) -> ssl.SSLContext:
             context.load_verify_locations(path)
         except (ssl.SSLError, OSError) as error:
             with contextlib.suppress(OSError):
-                if (damage := find_damage(path.read_bytes())) is not None:
+                if (damage := describe_broken_block(path.read_bytes())) is not None:
                     raise TlsError(f"{path}: {damage}", file=path) from error
             raise TlsError(
                 f"{path}: not a usable PEM file ({pem_label.lower()} expected)", file=path
@@ -235,7 +235,7 @@ def _load(context: ssl.SSLContext, files: TlsFiles) -> ssl.SSLContext:
     else:
         trust_as_curl_does(context)
     if files.cert is not None:
-        _load_pair(context, files.cert, files.key or files.cert)
+        _load_key_pair(context, files.cert, files.key or files.cert)
     elif files.key is not None:
         raise TlsError(
             f"{files.key}: this private key was given without a certificate file; specify both",
@@ -244,7 +244,7 @@ def _load(context: ssl.SSLContext, files: TlsFiles) -> ssl.SSLContext:
     return context
 
 
-def _load_pair(context: ssl.SSLContext, cert: Path, key: Path) -> None:
+def _load_key_pair(context: ssl.SSLContext, cert: Path, key: Path) -> None:
     _check_pem(cert, "CERTIFICATE")
     _check_pem(key, "PRIVATE KEY")
 
@@ -392,10 +392,10 @@ class ReloadingContext:
 
     def _signature(self) -> _Signature:
         files = self._files
-        return tuple(_stamp(path) for path in (files.ca, files.cert, files.key, files.crl))
+        return tuple(_file_signature(path) for path in (files.ca, files.cert, files.key, files.crl))
 
 
-def _stamp(path: Path | None) -> tuple[int, int, int] | None:
+def _file_signature(path: Path | None) -> tuple[int, int, int] | None:
     if path is None:
         return None
     try:
@@ -445,7 +445,7 @@ _ERROR_MESSAGES = {
     "WRONG_VERSION_NUMBER": "the peer does not speak TLS",
 }
 
-_REJECTIONS = frozenset(
+_REJECTION_ALERTS = frozenset(
     {
         "TLSV1_ALERT_UNKNOWN_CA",
         "TLSV1_ALERT_ACCESS_DENIED",
@@ -547,7 +547,7 @@ def describe_handshake_error(error: BaseException, peer: str = "peer") -> str:
 
 def is_certificate_rejection(error: ssl.SSLError) -> bool:
     """Return whether ``error`` is an alert by which the peer rejects the certificate we sent."""
-    return getattr(error, "reason", None) in _REJECTIONS
+    return getattr(error, "reason", None) in _REJECTION_ALERTS
 
 
 def describe_early_disconnect() -> str:
@@ -614,7 +614,7 @@ async def _send_alert(transport: trio.abc.Stream, alert: bytes) -> None:
 
 # OpenSSL's X509_V_FLAG_NO_CHECK_TIME (x509_vfy.h), which Python does not export.
 NO_CHECK_TIME = 0x200000
-ROUNDS_MAX = 10
+HANDSHAKE_ROUNDS_MAX = 10
 
 
 class OwnCertificateRejected(TlsError):
@@ -627,7 +627,7 @@ class OwnCertificate:
 
     names: CertificateNames
     begins_wall: float
-    ends_wall: float
+    expires_wall: float
 
 
 def read_own_certificate(files: TlsFiles, host: str) -> OwnCertificate:
@@ -645,7 +645,7 @@ def read_own_certificate(files: TlsFiles, host: str) -> OwnCertificate:
     server = contexts[0].wrap_bio(to_server, to_client, server_side=True)
     client = contexts[1].wrap_bio(to_client, to_server, server_hostname=host)
     try:
-        for _ in range(ROUNDS_MAX):
+        for _ in range(HANDSHAKE_ROUNDS_MAX):
             pending_sides = [side for side in (client, server) if not _handshake(side)]
             if not pending_sides:
                 break

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 @runtime_checkable
-class Markers(Protocol):
+class OwnershipMarkers(Protocol):
     """Can keep an ownership marker in each zone."""
 
     fence: Fence | None

@@ -44,7 +44,7 @@ HOSTS_MAX = 3
 """The maximum number of name servers to try, in the parent zone or in the delegation."""
 EXPIRY_GRACE_S = 300.0
 """The grace period after a signature's expiry, to allow for clock skew."""
-DELEGATED, SIGNATURES = Kind.DELEGATED_ELSEWHERE, Kind.SIGNATURES_ENDED
+DELEGATED_ELSEWHERE, SIGNATURES_EXPIRED = Kind.DELEGATED_ELSEWHERE, Kind.SIGNATURES_ENDED
 
 SendQuery = Callable[[str, Question], Awaitable[DnsResponse | None]]
 """Sends a query to an address; returns the response, or None if there is none."""
@@ -123,7 +123,7 @@ class DelegationChecker:
         except NameServersUnknown:
             return
         self._set_alert(
-            DELEGATED,
+            DELEGATED_ELSEWHERE,
             zone,
             foreign_server
             and f"{zone} is delegated to {foreign_server}. Clients do not get the records that "
@@ -133,7 +133,7 @@ class DelegationChecker:
         )
         ended = await self._find_expired_signatures(zone, servers) if referral.is_signed else ""
         self._set_alert(
-            SIGNATURES,
+            SIGNATURES_EXPIRED,
             zone,
             ended
             and f"{ended}, so resolvers that validate DNSSEC cannot resolve any name in {zone}",

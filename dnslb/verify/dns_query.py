@@ -142,7 +142,7 @@ def _failure_in(response: DnsResponse) -> QueryFailure | None:
 
 KEY_REFUSED_S = 300.0
 """How long a server that rejected the TSIG key is queried without it."""
-UNANSWERED_S = 10.0
+UNSIGNED_PERIOD_S = 10.0
 """How long a server that ignored a signed query is queried without the key.
 
 It may drop signed queries, or a packet may simply have been lost.
@@ -196,7 +196,7 @@ class TsigKeyPolicy:
         if key is None:
             self._key_refused_until.pop(socket_address, None)
         elif self._accepted_keys.get(socket_address) != key:
-            self._put(self._key_refused_until, socket_address, (key, mono_s() + UNANSWERED_S))
+            self._put(self._key_refused_until, socket_address, (key, mono_s() + UNSIGNED_PERIOD_S))
 
     @staticmethod
     def _put(by_address: dict[SocketAddress, T], socket_address: SocketAddress, value: T) -> None:
@@ -221,7 +221,7 @@ class NameServer(NamedTuple):
     """The server's host name, if known."""
     has_key: bool = False
     """Whether this is the primary, which owns the TSIG key."""
-    guessed: bool = False
+    detected: bool = False
     """Whether the server was auto-detected, so that it is not required to respond to this machine.
     """
 
@@ -298,7 +298,7 @@ class DnsQueryClient:
             if server.has_key:
                 rejection = isinstance(e, TsigRejected) and f"rejects the TSIG key ({e.code})"
                 reason = rejection or "returns a response that is not signed with the TSIG key"
-                return QueryFailure(reason, rcode=NO_KEY, not_serving=not rejection)
+                return QueryFailure(reason, rcode=KEY_REFUSED, not_serving=not rejection)
             self._keys.record_refused(socket_address, key)
         else:
             self._keys.record_accepted(socket_address, key)
@@ -307,7 +307,7 @@ class DnsQueryClient:
         return await _exchange(server, question, None, timeout_s)
 
 
-NO_TCP, NO_KEY = "TRUNCATED", "KEY REFUSED"
+TCP_FAILED, KEY_REFUSED = "TRUNCATED", "KEY REFUSED"
 """Pseudo response codes: the response was truncated and TCP failed, or the server rejected our TSIG
 key.
 """
@@ -336,7 +336,7 @@ async def _exchange(
         except (OSError, trio.BrokenResourceError) as e:
             detail = f" ({_to_query_failure(e)})"
     return QueryFailure(
-        f"sends a truncated UDP response and does not respond over TCP{detail}", rcode=NO_TCP
+        f"sends a truncated UDP response and does not respond over TCP{detail}", rcode=TCP_FAILED
     )
 
 

@@ -13,7 +13,7 @@ import trio
 
 from dnslb.api.alert_kinds import Kind
 from dnslb.errors import NameServersUnknown
-from dnslb.net.dns.wire import HTTPS, QUESTION, name_end
+from dnslb.net.dns.wire import HTTPS, QUESTION_STRUCT, name_end
 from dnslb.ports import Alerts, PublishedRecords
 from dnslb.verify.delegation import FindServers
 from dnslb.verify.dns_query import DnsQueryClient, QueryFailure, Question
@@ -75,7 +75,7 @@ class HttpsHintChecker:
             response = await self._client.exchange(server, Question(name, "HTTPS"), QUERY_S_MAX)
             if not isinstance(response, QueryFailure):
                 rrs = response.find(name, HTTPS)
-                return {hint for rdata in (rrs.rdatas if rrs else ()) for hint in hints_in(rdata)}
+                return {hint for rdata in (rrs.rdatas if rrs else ()) for hint in hinted_ips(rdata)}
         return None
 
     def _set_alert(self, name: str, down_hints: set[str]) -> None:
@@ -95,7 +95,7 @@ class HttpsHintChecker:
         )
 
 
-def hints_in(rdata: bytes) -> Iterator[str]:
+def hinted_ips(rdata: bytes) -> Iterator[str]:
     """Yield the hinted addresses in an HTTPS record's data, tolerating truncated data.
 
     The data consists of a priority, a target name, and then key-value parameters.
@@ -105,7 +105,7 @@ def hints_in(rdata: bytes) -> Iterator[str]:
     except IndexError:
         return
     while offset + 4 <= len(rdata):
-        key, size = QUESTION.unpack_from(rdata, offset)
+        key, size = QUESTION_STRUCT.unpack_from(rdata, offset)
         value, offset = rdata[offset + 4 : offset + 4 + size], offset + 4 + size
         if (length := _HINT_ADDRESS_BYTES.get(key)) is not None:
             for start in range(0, len(value) - length + 1, length):

@@ -14,7 +14,7 @@ import trio
 
 from dnslb.errors import NameServersUnknown
 from dnslb.model.dns.records import ExpectedRRset, RRset, RRsetKey
-from dnslb.model.state.decision_settings import WITHDRAWN_CHECK_S
+from dnslb.model.state.decision_settings import WITHDRAWN_CHECK_INTERVAL_S
 from dnslb.net.clock import ChangeThrottle, Clock, next_tick
 from dnslb.ports import Alerts, OnReport, PublishedRecords
 from dnslb.verify.delegation import DelegationChecker
@@ -23,17 +23,17 @@ from dnslb.verify.https_hints import HttpsHintChecker
 from dnslb.verify.propagation import PropagationWatcher
 from dnslb.verify.servers import QUERY_S_MAX
 
-ROUND_S, QUICK_ROUND_S = 10.0, 3.0
+SCAN_PERIOD_S, QUICK_SCAN_PERIOD_S = 10.0, 3.0
 """The target time for querying every name once, limited to 2 names per second (20 in quick mode).
 
 Quick mode is for providers that cannot detect external changes within seconds themselves.
 """
 NAME_S_MIN, QUICK_NAME_S_MIN = 0.5, 0.05
-PAUSE_S, PAUSE_S_MAX = 10.0, 300.0
+REREAD_DELAY_S, REREAD_DELAY_S_MAX = 10.0, 300.0
 """The initial and maximum interval between rereads of a zone whose servers keep returning other
 records.
 """
-POLL_S = 1.0
+POLL_INTERVAL_S = 1.0
 """How often to check whether dnslb still expects the records that a name server failed
 to return.
 """
@@ -57,10 +57,10 @@ class PeriodicChecker:
         *,
         is_quick: bool = False,
     ) -> None:
-        self._round_s = QUICK_ROUND_S if is_quick else ROUND_S
+        self._scan_period_s = QUICK_SCAN_PERIOD_S if is_quick else SCAN_PERIOD_S
         self._name_s_min = QUICK_NAME_S_MIN if is_quick else NAME_S_MIN
         self._throttles = defaultdict[str, ChangeThrottle](
-            lambda: ChangeThrottle(PAUSE_S, PAUSE_S_MAX)
+            lambda: ChangeThrottle(REREAD_DELAY_S, REREAD_DELAY_S_MAX)
         )
         self._watcher = watcher
         self._client = client
@@ -74,7 +74,7 @@ class PeriodicChecker:
             nursery.start_soon(self._check_all_names)
             while True:
                 # A round of all names can take hours, so these few have their own.
-                end_mono = self._clock.now().mono + WITHDRAWN_CHECK_S
+                end_mono = self._clock.now().mono + WITHDRAWN_CHECK_INTERVAL_S
                 for name in self._published.watched_names():
                     nursery.start_soon(self._check_when_settled, name)
                     await trio.sleep(QUICK_NAME_S_MIN)
@@ -82,19 +82,19 @@ class PeriodicChecker:
 
     async def _check_when_settled(self, name: str) -> None:
         """Query a name once its zone has no change under way, or leave it to the next round."""
-        for _ in range(int(WITHDRAWN_CHECK_S / POLL_S)):
+        for _ in range(int(WITHDRAWN_CHECK_INTERVAL_S / POLL_INTERVAL_S)):
             if self._published.records(name) is not None:
                 await self._check_name(name)
                 return
-            await trio.sleep_until(next_tick(POLL_S))
+            await trio.sleep_until(next_tick(POLL_INTERVAL_S))
 
     async def _check_all_names(self) -> None:
         while True:
             names = self._published.names()
             if not names:
-                await self._pause(POLL_S)
+                await self._pause(POLL_INTERVAL_S)
                 continue
-            pause_s = max(self._round_s / len(names), self._name_s_min)
+            pause_s = max(self._scan_period_s / len(names), self._name_s_min)
             async with trio.open_nursery() as nursery:
                 for name in names:
                     await self._pause(pause_s)
@@ -103,7 +103,7 @@ class PeriodicChecker:
     async def _pause(self, pause_s: float) -> None:
         end_mono = self._clock.now().mono + pause_s
         while self._clock.now().mono < end_mono:
-            await trio.sleep_until(min(end_mono, next_tick(POLL_S)))
+            await trio.sleep_until(min(end_mono, next_tick(POLL_INTERVAL_S)))
             for zone, suspects in list(self._suspect_rrsets.items()):
                 self._drop_resolved_mismatches(zone, suspects)
 
@@ -136,7 +136,7 @@ class PeriodicChecker:
             return
         zone, records = zone_records
         try:
-            servers = (await self._watcher.find(zone)).servers
+            servers = (await self._watcher.find_servers(zone)).servers
         except NameServersUnknown:
             # Skip the name. The failed lookup of its name servers is reported when the next write
             # is verified.
@@ -199,7 +199,7 @@ class DnsVerifier:
 
     async def run(self, on_report: OnReport, published: PublishedRecords, alerts: Alerts) -> None:
         async def find_servers(zone: str) -> tuple[NameServer, ...]:
-            return (await self._watcher.find(zone)).servers
+            return (await self._watcher.find_servers(zone)).servers
 
         delegation_checker = DelegationChecker(find_servers, published, alerts, self._clock)
         common_args = (self._watcher, self._client, published, self._clock)

@@ -32,7 +32,7 @@ from dnslb.net.concurrency import gather
 from dnslb.net.local_address import is_local_address
 from dnslb.ports import OnReport
 from dnslb.verify.dns_query import (
-    NO_TCP,
+    TCP_FAILED,
     Answer,
     DnsQueryClient,
     NameServer,
@@ -55,7 +55,7 @@ BATCHES_MAX = 32
 
 New records are added and results are reported between rounds.
 """
-UNHURRIED_S = 0.05
+BATCH_PAUSE_S = 0.05
 """The pause between batches of queries when a new leader verifies all existing records, of which
 there may be many.
 """
@@ -72,22 +72,22 @@ A NOTIFY and zone transfer normally take less.
 """
 SLOW_POLL_S = 10.0
 """The longest interval between polling rounds once all missing records are overdue."""
-ANSWERED_S = 30.0
+REPORT_INTERVAL_S_MIN = 30.0
 """The minimum interval between two reports if the only change is which outdated addresses the
 lagging servers return.
 """
-SURVEY_AHEAD_S = 5.0
+FULL_QUERY_LEAD_S = 5.0
 """How long before a server is overdue it is queried for all records. This exceeds one round."""
 REPLACED_VERSIONS_MAX = 16
 """The number of superseded versions remembered for each RRset that a server has not caught up on.
 """
-GUESS_S = 30.0
+DETECTED_SERVER_POLL_S = 30.0
 """The polling interval for an auto-detected server that does not respond."""
-GUESS_TRIES = 3
+DETECTED_SERVER_TRIES = 3
 """The number of unanswered queries after which an auto-detected server is assumed not to serve the
 zone.
 """
-_POLL_BACKOFF = Backoff(first_s=0.02, max_s=2.0, factor=1.5, jitter=0.2)
+_POLL_BACKOFF = Backoff(initial_s=0.02, max_s=2.0, factor=1.5, jitter=0.2)
 
 
 class Mismatch(NamedTuple):
@@ -194,7 +194,7 @@ class ServerWatch:
             has_mismatch = not all(matches)
             size = BATCH_MAX
             if self.missing and all(expected.plan_id is None for expected in batch):
-                with trio.move_on_after(UNHURRIED_S):
+                with trio.move_on_after(BATCH_PAUSE_S):
                     await self.wakeup.wait()
         self.attempt = self.attempt + 1 if has_mismatch else 0
         return not has_mismatch
@@ -204,7 +204,7 @@ class ServerWatch:
 
         At one query per round, many names would not get their alerts by `verify-timeout`.
         """
-        if not self.missing or not self._is_overdue(now_mono, timeout_s - SURVEY_AHEAD_S):
+        if not self.missing or not self._is_overdue(now_mono, timeout_s - FULL_QUERY_LEAD_S):
             return
         backlog = iter([e for key, e in self.missing.items() if key not in self._mismatches])
         while not self._last_mismatch.is_unanswered and (batch := list(islice(backlog, BATCH_MAX))):
@@ -253,12 +253,12 @@ class ServerWatch:
         """Return whether this is an auto-detected server that does not serve the zone to this
         machine.
         """
-        if not self.server.guessed or self._serves_zone.get(self.server):
+        if not self.server.detected or self._serves_zone.get(self.server):
             return False
-        if failure.rcode in ("SERVFAIL", NO_TCP):
+        if failure.rcode in ("SERVFAIL", TCP_FAILED):
             return False
         is_known = self.server in self._serves_zone or bool(failure.rcode)
-        if is_known or self.attempt + 1 >= GUESS_TRIES:
+        if is_known or self.attempt + 1 >= DETECTED_SERVER_TRIES:
             self._serves_zone[self.server] = False
             return True
         return False
@@ -292,7 +292,7 @@ class ServerWatch:
     async def _query_with_timeout(self, name: str, rtype: str) -> Answer:
         timeout_s = QUERY_TIMEOUTS_S[min(self.attempt, len(QUERY_TIMEOUTS_S) - 1)]
         answer = await self._client.query(self.server, Question(name, rtype), timeout_s)
-        if isinstance(answer, QueryFailure) and answer.rcode == "SERVFAIL" and self.server.guessed:
+        if isinstance(answer, QueryFailure) and answer.rcode == "SERVFAIL" and self.server.detected:
             # Distinguish a broken zone from an offline resolver by querying a name that never
             # exists (RFC 6761). An offline resolver returns SERVFAIL for that name too.
             other = await self._client.query(self.server, Question("invalid", "A"), timeout_s)
@@ -342,8 +342,8 @@ class ServerWatch:
         """Return how long to wait before querying this server again for the records that it still
         lacks.
         """
-        if self.route_failure is not None and self.server.guessed:
-            return GUESS_S
+        if self.route_failure is not None and self.server.detected:
+            return DETECTED_SERVER_POLL_S
         newest_mono = max(expected.applied_mono for expected in self.missing.values())
         if now_mono - newest_mono >= timeout_s:
             return max(min(SLOW_POLL_S, timeout_s), _POLL_BACKOFF.max_s)
@@ -403,7 +403,7 @@ class ServerWatch:
             overdue=oldest_s >= timeout_s,
             other_view=self._is_other_view and not mismatch.is_unanswered,
             serials=None if mismatch.is_unanswered else self._serials,
-            is_fault=not self.server.guessed or (oldest_s >= reload_s and self._has_our_zone()),
+            is_fault=not self.server.detected or (oldest_s >= reload_s and self._has_our_zone()),
             is_here=self.is_local and not is_new_here,
             rcode=mismatch.answer.rcode if isinstance(mismatch.answer, QueryFailure) else "",
         )
@@ -411,7 +411,7 @@ class ServerWatch:
 
 SERVERS_S_MAX = 300.0
 """How long a zone's list of name servers is cached."""
-_SERVER_LOOKUP_BACKOFF = Backoff(first_s=1.0, max_s=60.0, factor=2.0, jitter=0.2)
+_SERVER_LOOKUP_BACKOFF = Backoff(initial_s=1.0, max_s=60.0, factor=2.0, jitter=0.2)
 
 Jitter = Callable[[], float]
 FileSerials = Callable[[str], tuple[int, int] | None]
@@ -469,14 +469,14 @@ class PropagationWatcher:
         fails to serve.
         """
         watch = self._zones.get(zone)
-        return () if watch is None else watch.suspects.keys()
+        return () if watch is None else watch.suspect_rrsets.keys()
 
     def must_serve_zone(self, zone: str, server: NameServer) -> bool:
         """Return whether the server must serve the zone.
 
         An auto-detected server must do so only if it has answered for the zone before.
         """
-        return not server.guessed or self._serves_zone.get(zone, {}).get(server, False)
+        return not server.detected or self._serves_zone.get(zone, {}).get(server, False)
 
     def _zone(self, zone: str, *, is_new: bool) -> ZoneWatch | None:
         watch = self._zones.get(zone)
@@ -519,7 +519,7 @@ class PropagationWatcher:
     def now_mono(self) -> float:
         return self._clock.now().mono
 
-    async def find(self, zone: str) -> ZoneServers:
+    async def find_servers(self, zone: str) -> ZoneServers:
         """Return the zone's name servers, from the cache if it is fresh or the lookup fails.
 
         Raises `NameServersUnknown` if the lookup fails and nothing is cached.
@@ -548,7 +548,7 @@ class ZoneWatch:
         self.zone = zone
         self._watch = watcher
         self._expected: dict[RRsetKey, ExpectedRRset] = {}
-        self.suspects: dict[RRsetKey, ExpectedRRset] = {}
+        self.suspect_rrsets: dict[RRsetKey, ExpectedRRset] = {}
         self._servers: dict[NameServer, ServerWatch] = {}
         self._skipped_reasons: tuple[str, ...] = ()
         self._last_report = VerificationReport(zone)
@@ -587,8 +587,8 @@ class ZoneWatch:
         """Set the published records to query again because a server may have stopped
         serving them.
         """
-        expected = {k: e for k, e in self._expected.items() if k not in self.suspects}
-        self.suspects = {k: e for k, e in suspects.items() if k not in expected}
+        expected = {k: e for k, e in self._expected.items() if k not in self.suspect_rrsets}
+        self.suspect_rrsets = {k: e for k, e in suspects.items() if k not in expected}
         self.expect(expected)
         if not self._expected:
             self._report_state(VerificationReport(self.zone))
@@ -604,8 +604,8 @@ class ZoneWatch:
 
         Unchanged records stay watched, and so do those from `set_suspects`.
         """
-        self.suspects = {k: e for k, e in self.suspects.items() if k not in expected}
-        expected = {**self.suspects, **expected}
+        self.suspect_rrsets = {k: e for k, e in self.suspect_rrsets.items() if k not in expected}
+        expected = {**self.suspect_rrsets, **expected}
         get_old = self._expected.get
         # Compare by identity first: there can be thousands of records, and most are unchanged
         # objects.
@@ -616,7 +616,7 @@ class ZoneWatch:
         kept = {k: e for k, e in self._expected.items() if k in expected and k not in updates}
         self._expected = {**updates, **kept}
         for server in self._servers.values():
-            server.expect(updates, removed_keys, self.suspects)
+            server.expect(updates, removed_keys, self.suspect_rrsets)
         if not self._expected:
             self._done_event.set()
 
@@ -635,7 +635,7 @@ class ZoneWatch:
         attempt = 0
         while self._expected:
             try:
-                return await self._watch.find(self.zone)
+                return await self._watch.find_servers(self.zone)
             except NameServersUnknown as e:
                 self._report_state(VerificationReport(self.zone, unverified=str(e)))
             attempt += 1
@@ -657,7 +657,7 @@ class ZoneWatch:
             if watch is None:
                 was_read = server.has_key and has_one_key
                 watch = self._watch.watch_server(self.zone, server, was_read=was_read)
-                watch.expect(self._expected, set(), self.suspects)
+                watch.expect(self._expected, set(), self.suspect_rrsets)
             self._servers[server] = watch
         # Re-evaluate the records now, because the only lagging server may have left the list.
         self._finish_verified_records()
@@ -694,7 +694,7 @@ class ZoneWatch:
             missing_keys = set().union(*(server.missing for server in servers))
             for key in [key for key in self._expected if key not in missing_keys]:
                 expected = self._expected.pop(key)
-                self.suspects.pop(key, None)
+                self.suspect_rrsets.pop(key, None)
                 confirmations.append(ConfirmedRRset(expected, now_mono - expected.applied_mono))
                 for server in self._servers.values():
                     server.expect({}, {key})
@@ -749,7 +749,7 @@ class ZoneWatch:
         self, state: VerificationReport, confirmations: tuple[ConfirmedRRset, ...] = ()
     ) -> None:
         now_mono, last_report = self._watch.now_mono(), self._last_report
-        is_soon = last_report.answered and now_mono < self._reported_mono + ANSWERED_S
+        is_soon = last_report.answered and now_mono < self._reported_mono + REPORT_INTERVAL_S_MIN
         is_same_lag = replace(state, answered=last_report.answered) == last_report
         if is_soon and is_same_lag and set(last_report.answered) < set(state.answered):
             # If the only change is that lagging servers returned further outdated addresses, report

@@ -34,7 +34,7 @@ from dnslb.verify.dns_query import (
 SERVERS_MAX = 32
 LOOKUP_S_MAX = 10.0
 QUERY_S_MAX = 2.0
-LOCAL_SERVER = NameServer("127.0.0.1", name="this machine", guessed=True)
+LOCAL_SERVER = NameServer("127.0.0.1", name="this machine", detected=True)
 _DOCUMENTATION_NETWORKS = tuple(
     map(
         ipaddress.ip_network,
@@ -143,7 +143,7 @@ class ServerFinder:
                         f"{_DOCUMENTATION_REASON}"
                     )
                 else:
-                    server = NameServer(address, self._port, host, guessed=True)
+                    server = NameServer(address, self._port, host, detected=True)
                     servers.setdefault(address, server)
         candidates = tuple(servers.values())[:SERVERS_MAX]
         if any(is_local_address(server.address) for server in candidates):

@@ -53,4 +53,4 @@ class TxtRecordQuerier:
         records = response.find(name, TXT)
         # Strip the length byte. Only TXT records that consist of a single string matter here.
         texts = tuple(rdata[1:].decode("latin-1") for rdata in records.rdatas) if records else ()
-        results.append(ServedText(serial, texts, server.guessed))
+        results.append(ServedText(serial, texts, server.detected))

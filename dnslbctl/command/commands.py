@@ -122,7 +122,7 @@ def raft(session: CommandSession) -> int:
     if args[:2] == ["snapshot", "save"]:
         return save_snapshot(session, args[2:])
     try:
-        command, arguments = raft_usage.parse_raft_command(args, raft_usage.DNSLBCTL)
+        command, arguments = raft_usage.parse_raft_command(args, raft_usage.DNSLBCTL_PREFIX)
     except raft_usage.RaftUsageError as error:
         names = (arg.partition("=")[0] for arg in args[1:] if arg.startswith("-"))
         if late := next((name for name in names if cli.find_option(name, cli.OPTIONS)), None):
@@ -163,7 +163,7 @@ def confirm_raft_command(session: CommandSession, command: str, arguments: list[
 
     Raises `Refused` if the user declines or there is no terminal.
     """
-    if not prompt.at_terminal():
+    if not prompt.is_interactive():
         raise Refused(f"{session.call.arguments[0]} requires --yes when not run from a terminal")
     if command in ("demote_voter", "remove_server"):
         from dnslbctl.console.quorum_impact import describe_quorum_impact  # noqa: PLC0415 - rare

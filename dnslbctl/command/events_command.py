@@ -16,7 +16,7 @@ from dnslbctl.pages.events import event_line
 from dnslbctl.text import streams
 from dnslbctl.text.output import sanitize
 
-PAUSE_S = 1.0
+RECONNECT_DELAY_S = 1.0
 SHUTDOWN_MESSAGE = "the daemon is shutting down and closed the stream"
 
 
@@ -50,7 +50,7 @@ def events(session: CommandSession) -> int:
         if message != last_error:
             sys.stderr.write(f"dnslbctl: {sanitize(message)}; retrying\n")
             last_error = message
-        time.sleep(PAUSE_S)
+        time.sleep(RECONNECT_DELAY_S)
         session = session.new_session()
         fields = query(follow=follow, since=printer.resume_time) if printer.resume_time else fields
 

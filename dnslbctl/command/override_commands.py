@@ -117,7 +117,7 @@ def _confirm_ambiguous(
         lines += [f"  {e['lb']}  {name(e)}" for e in endpoints[:MATCHES_LISTED_MAX]]
         lines += and_more(len(endpoints) - MATCHES_LISTED_MAX, "  ").splitlines()
         streams.print_lines(map(output.sanitize, lines))
-    if prompt.at_terminal() and not session.call.has("--yes"):
+    if prompt.is_interactive() and not session.call.has("--yes"):
         prompt.confirm(f"{kind} all of them?", " (--lb NAME selects one load balancer)")
         session.restart_timeout()
 

@@ -7,7 +7,7 @@ import sys
 from dnslbctl.errors import Refused
 
 
-def at_terminal() -> bool:
+def is_interactive() -> bool:
     """Return whether standard input and output are a terminal, so that prompting is possible."""
     return sys.stdin.isatty() and sys.stdout.isatty()
 

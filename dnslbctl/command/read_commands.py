@@ -276,7 +276,7 @@ def _query_by_partial_name(session: CommandSession, fetch: Callable[[str], Reply
             raise Refused(f"{refusal}{hint}") from refusal
     session.call.arguments[0] = name  # keep the resolved name for later --watch refreshes
     reply = fetch(name)
-    session.note(f"showing {name}, a partial match for {text}")
+    session.print_note(f"showing {name}, a partial match for {text}")
     return reply
 
 

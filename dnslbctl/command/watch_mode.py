@@ -25,8 +25,8 @@ from dnslbctl.text.output import Terminal, clock, paragraph, sanitize
 
 FetchView = Callable[[CommandSession], CommandOutput]
 
-PAUSE_S, PAUSE_S_MAX = 1.0, 10.0
-PAUSE_RATIO = 10
+REFRESH_S_MIN, REFRESH_S_MAX = 1.0, 10.0
+DELAY_FACTOR = 10
 """The pause between refreshes, as a multiple of the last response time.
 
 This limits the load on a daemon with thousands of endpoints, which has more urgent work.
@@ -82,16 +82,16 @@ def poll_view(
     session: CommandSession, fetch: FetchView, first: RefreshResult, pause: Callable[[float], bool]
 ) -> Iterator[RefreshResult]:
     """Yield the result of each refresh, until `pause` returns False."""
-    result, pause_s = first, PAUSE_S
+    result, pause_s = first, REFRESH_S_MIN
     yield result
     while pause(pause_s):
         stopwatch = Deadline(0.0)
         try:
             result = _refresh(session, fetch)
-            pause_s = min(max(PAUSE_S, PAUSE_RATIO * -stopwatch.left_s), PAUSE_S_MAX)
+            pause_s = min(max(REFRESH_S_MIN, DELAY_FACTOR * -stopwatch.left_s), REFRESH_S_MAX)
         except Failed as error:
             # Locate the daemon again: the leader may have changed, or a restart moved the socket.
-            session, pause_s = session.new_session(), PAUSE_S
+            session, pause_s = session.new_session(), REFRESH_S_MIN
             result = RefreshResult(result.view, result.missing_note, str(error).partition("\n")[0])
         yield result
 
@@ -113,7 +113,7 @@ def print_on_change(session: CommandSession, fetch: FetchView, first_result: Ref
             failure = result.failure
             text = f"{sanitize(failure)}; retrying" if failure else "the daemon is responding again"
             sys.stderr.write(f"dnslbctl: {text}\n")
-        if (stable_value := without_ages(result.view.value)) != last_value:
+        if (stable_value := without_volatile_fields(result.view.value)) != last_value:
             last_value = stable_value
             if session.json:
                 streams.write_bytes(encode(result.view.value) + b"\n")
@@ -123,11 +123,11 @@ def print_on_change(session: CommandSession, fetch: FetchView, first_result: Ref
                 )
 
 
-def without_ages(value: Any) -> Any:
+def without_volatile_fields(value: Any) -> Any:
     """Return `value` without its continuously changing fields, for detecting real changes."""
     if isinstance(value, dict):
         return {
-            key: without_ages(item)
+            key: without_volatile_fields(item)
             for key, item in value.items()
             if key not in _VOLATILE_FIELDS
             and not key.endswith("_seconds")
@@ -135,7 +135,7 @@ def without_ages(value: Any) -> Any:
             # balancer's `history`, which is a list of decisions.
             and not (key == "history" and isinstance(item, str))
         }
-    return [without_ages(item) for item in value] if isinstance(value, list) else value
+    return [without_volatile_fields(item) for item in value] if isinstance(value, list) else value
 
 
 # ------------------------------------------------------------------------------------- terminals
@@ -146,7 +146,7 @@ def redraw_loop(session: CommandSession, fetch: FetchView, first_result: Refresh
     previous_lines: list[str] = []
     size = (0, 0)
     with AlternateScreen() as screen:
-        for result in poll_view(session, fetch, first_result, screen.pause):
+        for result in poll_view(session, fetch, first_result, screen.wait_for_refresh):
             now = screen.size()
             lines = frame(result, session, *now)
             is_resized = now != size
@@ -208,7 +208,7 @@ class AlternateScreen:
         columns, lines = os.get_terminal_size(sys.stdout.fileno())
         return columns or 80, lines or 24
 
-    def pause(self, seconds: float) -> bool:
+    def wait_for_refresh(self, seconds: float) -> bool:
         """Wait until the next refresh; return False if the user pressed `q`."""
         if self._stdin_fd is None:
             time.sleep(seconds)

@@ -155,7 +155,7 @@ class CommandSession:
                 sys.stderr.write(f"{output.sanitize(sentence)}\n")
         return reply
 
-    def note(self, sentence: str) -> None:
+    def print_note(self, sentence: str) -> None:
         """Print a remark about the text output to standard error; with --json, print nothing."""
         if not self.json:
             sys.stderr.write(f"dnslbctl: {output.sanitize(sentence)}\n")

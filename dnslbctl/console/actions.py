@@ -18,7 +18,7 @@ from textual.app import App
 from dnslb.api import messages
 from dnslbctl.client import Failed, Unreached, quote
 from dnslbctl.console import background
-from dnslbctl.console.feed import Feed
+from dnslbctl.console.feed import StateFeed
 from dnslbctl.console.forms import active_overrides, approvals, bulk, membership, overrides, submit
 from dnslbctl.console.forms.base import Form, FormEvaluation
 from dnslbctl.console.forms.preview import UNKNOWN_PREVIEW, commands_per_choice, preview_cache_key
@@ -28,7 +28,7 @@ from dnslbctl.console.panes.selection import Selection
 from dnslbctl.console.recovery_advice import RecoveryAdvisor
 from dnslbctl.console.rows import CLEAR, EXTEND_LABEL, RELEASE, REPAIR, RESUME, SYNC, RowFormatter
 from dnslbctl.console.screens.form import FetchDefault, FormScreen
-from dnslbctl.console.screens.page import Fetch, Page
+from dnslbctl.console.screens.page import FetchPage, Page
 from dnslbctl.console.screens.recovery_commands import RecoveryCommandsScreen
 from dnslbctl.console.terminal.styles import TextStyler
 from dnslbctl.pages.alerts import rejected_change_ids
@@ -37,7 +37,7 @@ from dnslbctl.pages.why import why_page
 from dnslbctl.state.viewmodel import EndpointRow, Key
 from dnslbctl.text.output import Line, Terminal, sanitize
 
-PALETTE = (
+PALETTE_COMMANDS = (
     (
         "drain",
         "Drain the endpoint, or extend or clear its drain",
@@ -76,7 +76,7 @@ class CommandActions:
     def __init__(
         self,
         app: App[None],
-        feed: Feed,
+        feed: StateFeed,
         lists: PaneLists,
         formatter: RowFormatter,
         styler: TextStyler,
@@ -289,7 +289,7 @@ class CommandActions:
         """Show shell commands that help to fix the selected alert, or to restart an unreachable
         daemon.
         """
-        advisor = RecoveryAdvisor(self._model, in_pods="KUBERNETES_SERVICE_HOST" in os.environ)
+        advisor = RecoveryAdvisor(self._model, in_k8s="KUBERNETES_SERVICE_HOST" in os.environ)
         if self._feed.offline:
             texts, steps = (
                 [self._feed.offline],
@@ -405,7 +405,7 @@ class CommandActions:
 
         await self.open_page(f"$ dnslbctl why {shlex.quote(sanitize(name))}", fetch)
 
-    async def open_page(self, title: str, fetch: Fetch) -> None:
+    async def open_page(self, title: str, fetch: FetchPage) -> None:
         await self._app.push_screen(Page(self._styler.displayable(title), fetch))
 
     async def action_overrides(self) -> None:

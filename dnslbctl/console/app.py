@@ -33,9 +33,9 @@ from textual.widgets import Input
 from textual.worker import WorkerFailed
 
 from dnslbctl.console import background
-from dnslbctl.console.actions import PALETTE, READ_ONLY_MESSAGE, CommandActions
+from dnslbctl.console.actions import PALETTE_COMMANDS, READ_ONLY_MESSAGE, CommandActions
 from dnslbctl.console.connection import DaemonConnection
-from dnslbctl.console.feed import Feed
+from dnslbctl.console.feed import StateFeed
 from dnslbctl.console.help import help_text
 from dnslbctl.console.pane_layout import PaneLayout
 from dnslbctl.console.panes import details, row_filter_sort
@@ -57,7 +57,7 @@ REPAINT_INTERVAL_S = 0.2
 """The minimum number of seconds between repaints caused by events."""
 AGE_REFRESH_S = 1.0
 """Seconds between repaints that keep the displayed ages current."""
-VOTES_AFTER_S, VOTES_EVERY_S = 0.15, 2.0
+VOTES_FETCH_DELAY_S, VOTES_REFRESH_S = 0.15, 2.0
 
 _KEYS = {
     "question_mark": "help",
@@ -129,11 +129,11 @@ class Console(App[None]):
     ) -> None:
         # Without colours, also use the terminal's own background.
         super().__init__(ansi_color=None if terminal.colour else True)
-        self.feed = feed = Feed(client, clock)
+        self.feed = feed = StateFeed(client, clock)
         self.model = feed.model
         self.rows = rows = RowFormatter(self.model, terminal)
         self.styler = styler = TextStyler(
-            colour=terminal.colour, unicode=terminal.unicode, light=terminal.light
+            colour=terminal.colour, unicode=terminal.unicode, light=terminal.light_theme
         )
         self.lists = lists = PaneLists(rows, styler, clock)
         self.selection = Selection(lists, rows)
@@ -142,7 +142,7 @@ class Console(App[None]):
             self, feed, lists, rows, styler, self.paint, self._notify_once, read_only=read_only
         )
         self.read_only = read_only
-        self.crash: BaseException | None = None
+        self.fatal_exception: BaseException | None = None
         """The exception that ended the console, or None after a normal exit."""
         self._clock = clock
         self._changed_parts: set[str] = set()
@@ -164,7 +164,7 @@ class Console(App[None]):
         return self.pane_layout.compose()
 
     def get_theme_variable_defaults(self) -> dict[str, str]:
-        return theme.variables(DARK)
+        return theme.css_variables(DARK)
 
     def watch_theme(self, name: str) -> None:
         """Apply the theme that the user chose in the command palette."""
@@ -186,7 +186,7 @@ class Console(App[None]):
         self.app_resume_signal.subscribe(self, lambda _: self.refresh())
         background.start(self, partial(self.feed.follow, self._apply_event, self.paint), "follow")
         self.set_interval(AGE_REFRESH_S, self.paint)
-        self.set_interval(VOTES_EVERY_S, self.pane_layout.refresh_votes)
+        self.set_interval(VOTES_REFRESH_S, self.pane_layout.refresh_votes)
 
     def on_resize(self) -> None:
         self.call_after_refresh(self.pane_layout.arrange)
@@ -195,7 +195,7 @@ class Console(App[None]):
         # Bypass Textual's error handler, which prints the local variables of every frame; they may
         # contain secrets.
         error = self._exception
-        self.crash = error.error if isinstance(error, WorkerFailed) else error
+        self.fatal_exception = error.error if isinstance(error, WorkerFailed) else error
         self._close_messages_no_wait()
 
     def notify(
@@ -350,7 +350,7 @@ class Console(App[None]):
             )
             return
         try:
-            path = screen_export.save(screen_export.text_of(self.screen), self.feed.now_s())
+            path = screen_export.save(screen_export.screen_text(self.screen), self.feed.now_s())
         except OSError as error:
             self._notify_once(f"cannot save the screen in {os.getcwd()}: {error.strerror}")
         else:
@@ -363,11 +363,11 @@ class Console(App[None]):
         if not self.model.has_data:
             return
         self.pane_layout.paint_details()
-        self.pane_layout.paint_keys()
+        self.pane_layout.paint_key_bar()
         if event.rows.id == "endpoints":
             if self._votes_timer is not None:
                 self._votes_timer.stop()
-            self._votes_timer = self.set_timer(VOTES_AFTER_S, self.pane_layout.refresh_votes)
+            self._votes_timer = self.set_timer(VOTES_FETCH_DELAY_S, self.pane_layout.refresh_votes)
 
     @on(RowOpened)
     async def _on_row_opened(self, event: RowOpened) -> None:
@@ -427,7 +427,7 @@ class Console(App[None]):
         await self._open_text("Help", help_text(self.styler))
 
     def get_system_commands(self, screen: Screen[object]) -> Iterable[SystemCommand]:
-        for name, title, command_line in PALETTE:
+        for name, title, command_line in PALETTE_COMMANDS:
             yield SystemCommand(title, command_line, getattr(self.commands, f"action_{name}"))
         for pane in row_filter_sort.PANES:
             title = f"Show {pane.capitalize()}"

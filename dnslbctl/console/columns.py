@@ -42,7 +42,7 @@ class Column:
 def columns(pane: str, formatter: RowFormatter, width: int) -> Sequence[Column]:
     """Return the columns of a pane that is `width` cells wide.
 
-    For the endpoints pane, this also sets `rows.minutes` and `rows.per_agent`.
+    For the endpoints pane, this also sets `rows.minutes` and `rows.has_agent_columns`.
     """
     match pane:
         case "now":
@@ -81,8 +81,8 @@ def _endpoint_columns(rows: RowFormatter, width: int) -> Sequence[Column]:
     heads = [_agent_heading(name, agents, "…" if rows.terminal.unicode else "~") for name in agents]
     votes = [Column(heading, max(len(heading), 6)) for heading in heads]
     spare_width = width - _WIDTH_WITHOUT_VOTES - sum([column.width + 2 for column in votes])
-    rows.per_agent = len(agents) <= AGENT_COLUMNS_MAX and spare_width >= 0
-    if not rows.per_agent:
+    rows.has_agent_columns = len(agents) <= AGENT_COLUMNS_MAX and spare_width >= 0
+    if not rows.has_agent_columns:
         title = "vote" if len(agents) == 1 else "votes"
         votes = [Column(title, max(len(agents), len(title)), 3)]
     title = f"down, {rows.minutes}m" if rows.minutes > 8 else f"{rows.minutes} min"

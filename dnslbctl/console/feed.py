@@ -15,7 +15,7 @@ from dnslbctl.state.viewmodel import Key, ViewModel
 RETRY_S, RETRY_S_MAX = 0.25, 4.0
 
 
-class Feed:
+class StateFeed:
     """The console's copy of the daemon's state, and the connection that it comes from."""
 
     def __init__(self, client: DaemonConnection, clock: Callable[[], float]) -> None:

@@ -59,8 +59,8 @@ def help_text(styler: TextStyler) -> Text:
         sign = _SYMBOLS[name][0 if styler.unicode else 1]
         text.append(f"  {sign}           ", styler.style(tone))
         text.append(f"{meaning}\n")
-    sample_sparkline = sparkline.health((1, 0.5, 0), styler.unicode)
-    no_data = sparkline.health((None,), styler.unicode)
+    sample_sparkline = sparkline.health_sparkline((1, 0.5, 0), styler.unicode)
+    no_data = sparkline.health_sparkline((None,), styler.unicode)
     text.append(f"  {sample_sparkline:12}", styler.style("warn"))
     text.append(f"share of down votes per minute; {no_data} means no data")
     return text

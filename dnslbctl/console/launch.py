@@ -19,7 +19,7 @@ from dnslbctl.console.app import Console
 from dnslbctl.console.connection import DaemonConnection
 from dnslbctl.text.output import Terminal
 
-GARBAGE_CHECK_OBJECTS = 100_000
+GC_THRESHOLD = 100_000
 EXIT_HANGUP = 128 + signal.SIGHUP
 
 
@@ -30,12 +30,12 @@ def run(clients: Sequence[Client], terminal: Terminal, *, read_only: bool = Fals
     # Make garbage collection rare. Imported objects live forever, and scanning thousands of
     # long-lived rows would cost more than updating them.
     gc.freeze()
-    gc.set_threshold(GARBAGE_CHECK_OBJECTS)
+    gc.set_threshold(GC_THRESHOLD)
     console.run()
-    if console.crash is None:
+    if console.fatal_exception is None:
         return 0
-    frames = "".join(traceback.format_tb(console.crash.__traceback__))
-    kind = type(console.crash).__name__
+    frames = "".join(traceback.format_tb(console.fatal_exception.__traceback__))
+    kind = type(console.fatal_exception).__name__
     sys.stderr.write(
         f"{frames}dnslbctl: the console crashed ({kind}). This is a bug; please report it. The "
         "daemon is not affected, and dnslbctl status still works\n"

@@ -16,10 +16,10 @@ from textual.widgets import Input, Label
 
 from dnslbctl.console import background
 from dnslbctl.console.columns import AGENT_COLUMNS_MAX
-from dnslbctl.console.feed import Feed
+from dnslbctl.console.feed import StateFeed
 from dnslbctl.console.panes import details, header_content
 from dnslbctl.console.panes.header_text import BarRenderer
-from dnslbctl.console.panes.pane_heights import HeightDemand, allocate
+from dnslbctl.console.panes.pane_heights import HeightDemand, allocate_heights
 from dnslbctl.console.panes.pane_lists import PaneLists
 from dnslbctl.console.panes.selection import Selection
 from dnslbctl.console.rows import REPAIR, RowFormatter
@@ -51,7 +51,7 @@ class PaneLayout:
 
     def __init__(
         self,
-        feed: Feed,
+        feed: StateFeed,
         lists: PaneLists,
         formatter: RowFormatter,
         styler: TextStyler,
@@ -152,8 +152,8 @@ class PaneLayout:
         needed_lines = max(sum(demand.full for demand in side) for side in (left_demands, right))
         events = max(lines // 5, lines - needed_lines)
         heights = [
-            *allocate(lines - events, left_demands),
-            *allocate(lines - events, right),
+            *allocate_heights(lines - events, left_demands),
+            *allocate_heights(lines - events, right),
             events,
         ]
         now, endpoints, *other_panes = panes.values()
@@ -234,13 +234,13 @@ class PaneLayout:
     def show_marks(self) -> None:
         self._lists.active_rows.repaint_changed()
         self._lists.paint_subtitle(self._lists.active)
-        self.paint_keys()
+        self.paint_key_bar()
 
     def _paint_bars(self, disconnection: header_content.Disconnection | None) -> None:
         width = self.screen.size.width
         self._bars["header"].show_text(self._bar_renderer.header(width, disconnection))
-        self._bars["tabs"].show_text(self._bar_renderer.tabs(width, self._lists.active))
-        self.paint_keys()
+        self._bars["tabs"].show_text(self._bar_renderer.tab_bar(width, self._lists.active))
+        self.paint_key_bar()
         bar = self._bars["banner"]
         banner = None
         if self._model.has_data or disconnection is not None:
@@ -251,7 +251,7 @@ class PaneLayout:
         if banner is not None:
             bar.show([[(banner[0], "")]])
 
-    def paint_keys(self) -> None:
+    def paint_key_bar(self) -> None:
         width = self.screen.size.width
         uses_raft = self._model.has_data and self._model.status["election"] == "raft"
         alert = self._selection.alert()
@@ -277,7 +277,7 @@ class PaneLayout:
         if self._is_wide:
             self._summary.show_table(self._summary_lines())
         self._size_panes()
-        self._lists.panes["now"].fit()
+        self._lists.panes["now"].fit_list_height()
 
     def refresh_votes(self) -> None:
         """Fetch the agents' detailed votes on the selected endpoint, if its details are visible."""

@@ -39,7 +39,7 @@ class RecoveryAdvisor:
     """Builds troubleshooting steps for alerts from the current cluster state."""
 
     model: ViewModel
-    in_pods: bool = False
+    in_k8s: bool = False
     """Whether dnslb runs in Kubernetes; otherwise systemd is assumed."""
 
     def steps_for(self, alert: messages.Attention) -> Sequence[RecoveryStep]:
@@ -72,7 +72,7 @@ class RecoveryAdvisor:
                     _step(in_ca_directory, "dnslb", "cluster", "renew", member),
                     _step(on_member, "dnslb", "cluster", "join", f"{member}.dnslb"),
                 ]
-            case "compare-configuration" if not self.in_pods:
+            case "compare-configuration" if not self.in_k8s:
                 return self._config_comparison_steps(alert["subject"])
             case "diagnose-name-server":
                 return self._diagnose_name_server(*alert["subject"].partition(" at ")[::2])
@@ -143,7 +143,7 @@ class RecoveryAdvisor:
                 "then r)"
             )
             steps.append(_step(removal, "dnslbctl", "raft", "remove-server", down_ids[0]))
-        elif not self.in_pods:
+        elif not self.in_k8s:
             steps += self._quorum_recovery_steps(down_ids)
         return steps
 
@@ -237,17 +237,17 @@ class RecoveryAdvisor:
     def _start(self, name: str) -> RecoveryStep:
         if self._is_pod(name):
             return _step(f"restart {name}", "kubectl", "-n", "dns", "delete", "pod", name)
-        return self._step_on(name, "start it", "systemctl", "start", self._unit(name))
+        return self._step_on(name, "start it", "systemctl", "start", self._systemd_unit(name))
 
     def _logs_step(self, name: str, purpose: str) -> RecoveryStep:
         if self._is_pod(name):
             return _step(purpose, "kubectl", "-n", "dns", "logs", "--tail", "50", name)
-        return self._step_on(name, purpose, *_journalctl_command(self._unit(name)))
+        return self._step_on(name, purpose, *_journalctl_command(self._systemd_unit(name)))
 
     def _is_pod(self, name: str) -> bool:
-        return self.in_pods and self._address(name) is not None
+        return self.in_k8s and self._address(name) is not None
 
-    def _unit(self, name: str) -> str:
+    def _systemd_unit(self, name: str) -> str:
         """Return the systemd unit that runs an agent; a member has its agent built in."""
         return "dnslb-agent" if self._address(name) is None else "dnslb"
 

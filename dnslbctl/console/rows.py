@@ -44,7 +44,7 @@ _LABEL_OF_COMMAND = {
     "resume": RESUME,
     "sync": SYNC,
 }
-_BAD_EVENTS = frozenset({"frozen", "write-failed", "zone-error", "state-store", "resigned"})
+_ERROR_EVENTS = frozenset({"frozen", "write-failed", "zone-error", "state-store", "resigned"})
 _WARNING_EVENTS = frozenset({"held", "notice", "stall", "config-refused", "config-problem"})
 
 
@@ -55,7 +55,7 @@ class RowFormatter(RenderContext):
         super().__init__(terminal)
         self.model = model
         # Whether each agent's vote has its own column.
-        self.per_agent = False
+        self.has_agent_columns = False
         self.folded_lbs: set[str] = set()
         """The load balancers that are collapsed, hiding their endpoints."""
         self._events: dict[int, dict[str, Any]] = {}
@@ -131,11 +131,11 @@ class RowFormatter(RenderContext):
             label = "unknown"
         if head["frozen"]:
             mark, tone, label = "bad", "bad", "frozen"
-        votes = len(self.model.agents) if self.per_agent else 1
+        votes = len(self.model.agents) if self.has_agent_columns else 1
         published_values = head["published"]
         fold_state = "folded" if balancer.name in self.folded_lbs else "open"
         dns_text = "in DNS ?" if published_values is None else f"{len(published_values)} in DNS"
-        health = balancer.health(int(self.now_s // 60), self.minutes)
+        health = balancer.health_history(int(self.now_s // 60), self.minutes)
         return (
             (f"{self.mark(fold_state)} {sanitize(balancer.name)}", "bold"),
             (f"{self.mark(mark)} {label}", tone),
@@ -165,7 +165,7 @@ class RowFormatter(RenderContext):
         )
 
     def _votes(self, row: EndpointRow) -> Sequence[Span]:
-        if not self.per_agent:
+        if not self.has_agent_columns:
             tone = "bad" if "d" in row.votes else "dim"
             return (("".join(self.mark(VOTES[vote][0]) for vote in row.votes), tone),)
         labels = {"u": "up", "d": "down", "?": "?"}
@@ -280,7 +280,7 @@ class RowFormatter(RenderContext):
         if event is None:
             return ()
         kind = str(event.get("kind", ""))
-        tone = "bad" if kind in _BAD_EVENTS else "warn" if kind in _WARNING_EVENTS else ""
+        tone = "bad" if kind in _ERROR_EVENTS else "warn" if kind in _WARNING_EVENTS else ""
         return (
             (sanitize(str(event.get("at", ""))[11:19]), "dim"),
             (sanitize(words.event_label(event)), tone or "dim"),

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from dnslb.api.text import endpoint_name
 from dnslbctl.text.display_terms import shared_addresses
-from dnslbctl.text.output import Cell, Terminal, duration, sanitize, table
+from dnslbctl.text.output import Cell, Terminal, duration_text, sanitize, table
 
 if TYPE_CHECKING:
     from dnslb.api import messages
@@ -45,12 +45,12 @@ def _row(row: messages.Availability, *, is_shared: bool) -> Sequence[Cell]:
         _seconds(row["longest_outage_seconds"]),
         _seconds(row["down_seconds"]),
         _seconds(row["unknown_seconds"]),
-        "" if withdrawal_s is None else duration(withdrawal_s),
+        "" if withdrawal_s is None else duration_text(withdrawal_s),
     )
 
 
 def _seconds(seconds: float) -> str:
-    return duration(seconds) if seconds else "-"
+    return duration_text(seconds) if seconds else "-"
 
 
 def format_percentage(availability: float | None) -> str:

@@ -15,7 +15,7 @@ from dnslbctl.text.output import (
     addresses,
     clock,
     count,
-    duration,
+    duration_text,
     paragraph,
     record_value,
     sanitize,
@@ -280,8 +280,8 @@ def _timeline_text(change: messages.Change, now: str) -> str:
     decided_s = from_time(change["created_at"])
     text = f"decided {clock(change['created_at'], now)}"
     if change["applied_at"]:
-        text += f", applied after {duration(from_time(change['applied_at']) - decided_s)}"
+        text += f", applied after {duration_text(from_time(change['applied_at']) - decided_s)}"
     if change["published_at"]:
-        delay = duration(from_time(change["published_at"]) - decided_s)
+        delay = duration_text(from_time(change["published_at"]) - decided_s)
         text += f", published after {delay}"
     return text

@@ -13,16 +13,16 @@ from dnslbctl.text.display_terms import (
     STATES,
     RenderContext,
     describe_override,
+    effective_state_suffix,
     shared_addresses,
-    treatment_suffix,
 )
 from dnslbctl.text.output import (
     Cell,
     Line,
     Span,
     Terminal,
-    duration,
-    milliseconds,
+    duration_text,
+    format_ms,
     sanitize,
     since,
     table,
@@ -169,14 +169,14 @@ def dns_differs_from_health(counts_as: str, *, published: bool) -> bool:
 
 
 def health_sparkline(health: Sequence[float | None], terminal: Terminal) -> Span:
-    return sparkline.health(health, terminal.unicode), "dim" if sparkline.has_no_failures(
+    return sparkline.health_sparkline(health, terminal.unicode), "dim" if sparkline.has_no_failures(
         health
     ) else "warn"
 
 
 def format_round_trip(vote: messages.AgentVote) -> str:
     """Format a check's HTTP status and round-trip time (`200 in 12 ms`), or "" if unmeasured."""
-    rtt, status = milliseconds(vote.get("round_trip_seconds")), vote.get("status")
+    rtt, status = format_ms(vote.get("round_trip_seconds")), vote.get("status")
     return f"{status} in {rtt}" if status and rtt else rtt
 
 
@@ -232,7 +232,7 @@ def endpoint_lines(
     until they have been fetched from the daemon.
     """
     mark, tone = STATES[row.state]
-    treatment_note = treatment_suffix(row.state, row.counts_as)
+    treatment_note = effective_state_suffix(row.state, row.counts_as)
     lines: list[Line] = [
         [
             (sanitize(name), "bold"),
@@ -256,7 +256,7 @@ def endpoint_lines(
         report = votes.get(agent["name"])
         rtt = ""
         if has_rtt:
-            rtt = f"{milliseconds(report.get('round_trip_seconds')) if report else '':>7}  "
+            rtt = f"{format_ms(report.get('round_trip_seconds')) if report else '':>7}  "
         name = f"  {sanitize(agent['name']):{width}}  "
         lines.append(
             [(name, ""), *_vote(letter, context), *_agent_report(agent, report, rtt, context)]
@@ -276,9 +276,9 @@ def _agent_report(
     """Render an agent's report: its age, round-trip time, recent history and message."""
     seen = agent["seen_at"]
     age_s = report["age_seconds"] if report else seen and max(context.now_s - from_time(seen), 0.0)
-    last_seen = "no report" if not isinstance(age_s, float | int) else f"{duration(age_s)} ago"
+    last_seen = "no report" if not isinstance(age_s, float | int) else f"{duration_text(age_s)} ago"
     levels = report.get("history", "")[-context.minutes :] if report else ""
-    history = sparkline.health(sparkline.parse_history(levels), context.terminal.unicode)
+    history = sparkline.health_sparkline(sparkline.parse_history(levels), context.terminal.unicode)
     return [
         (f"{last_seen:>12}  ", "dim"),
         (rtt, "dim"),

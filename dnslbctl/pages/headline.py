@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 ACTION_REQUIRED = "ACTION REQUIRED"
 _RELOAD_UNTESTED = Kind.RELOAD_UNTESTED
-_REJECTED = Kind.DROPPED
+_REJECTED_KIND = Kind.DROPPED
 
 HEALTHY, DRY_RUN = "HEALTHY", "DRY RUN"
 """The headline labels that other modules test for.
@@ -51,7 +51,7 @@ def headline(status: messages.Status, members: Sequence[messages.Member] = ()) -
         detail = f"Voters that have not responded since the last election: {', '.join(unseen_ids)}."
         return Headline("DEGRADED", "warn", detail)
     kinds = {alert["kind"] for alert in status["attention"]}
-    if result.label == HEALTHY and _REJECTED in kinds:
+    if result.label == HEALTHY and _REJECTED_KIND in kinds:
         detail = "A change was rejected, so DNS differs from the desired records."
         return Headline("DEGRADED", "warn", detail)
     if result.label == HEALTHY and _RELOAD_UNTESTED in kinds:

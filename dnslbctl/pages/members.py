@@ -12,7 +12,7 @@ from dnslbctl.state.quorum import (
     quorum,
     voters_of,
 )
-from dnslbctl.text.output import Cell, Line, Terminal, count, duration, sanitize, table
+from dnslbctl.text.output import Cell, Line, Terminal, count, duration_text, sanitize, table
 
 if TYPE_CHECKING:
     from dnslb.api import messages
@@ -69,7 +69,7 @@ def _last_seen(member: messages.Member) -> Cell:
     is_reachable = member.get("reached", True)  # Older daemons omit the `reached` field.
     # `reached` is None if there is no leader, or no contact since it was elected.
     age_s = member["last_contact_seconds"]
-    last_seen = "unknown" if is_reachable is None else "" if age_s is None else duration(age_s)
+    last_seen = "unknown" if is_reachable is None else "" if age_s is None else duration_text(age_s)
     if is_reachable is False:
         return (f"{last_seen}, unreachable" if last_seen else "unreachable", "bad")
     return last_seen or "-"

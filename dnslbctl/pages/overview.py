@@ -11,7 +11,7 @@ from dnslbctl.pages.members import cluster_line
 from dnslbctl.pages.status import addresses_in_dns, describe_failed_addresses, describe_flapping
 from dnslbctl.text import sparkline
 from dnslbctl.text.display_terms import OVERRIDE_LABELS, STATES, override_target
-from dnslbctl.text.failover_times import still_cached
+from dnslbctl.text.failover_times import describe_cached_failures
 from dnslbctl.text.output import addresses, count, sanitize, short_duration, time_left
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from dnslbctl.text.output import Line
 
 ITEMS_SHOWN_MAX = 3
-FAILED_S_MIN = 3.0
+BANNER_DELAY_S = 3.0
 """Seconds for which a failed address may stay in DNS before the banner reports it.
 
 A normal failover is faster.
@@ -61,7 +61,7 @@ def client_impact_banner(status: messages.Status, context: RenderContext) -> str
         age_s = context.now_s - from_time(failed["since"])
         text = (
             f"{sanitize(describe_failed_addresses(failed, short_duration(age_s), brief=True))}."
-            if age_s >= FAILED_S_MIN
+            if age_s >= BANNER_DELAY_S
             else ""
         )
     if down_count := status["loadbalancers"]["down"]:
@@ -92,7 +92,7 @@ def client_impact_lines(
     text, tone = sanitize(impact["sentence"]), "warn"
     if impact["level"] == "none":
         is_seen = status.get("dns", "unknown") not in ("unasked", "unknown")
-        if cache_note := still_cached(model.changes, context.now_s):
+        if cache_note := describe_cached_failures(model.changes, context.now_s):
             text = cache_note
         elif all(alert["severity"] == "info" for alert in status["attention"]):
             text += "" if is_seen else " (not confirmed by the name servers)"

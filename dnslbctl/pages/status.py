@@ -27,14 +27,14 @@ from dnslbctl.text.display_terms import (
     up_count,
     zone_label,
 )
-from dnslbctl.text.failover_times import failover_times_s, still_cached
+from dnslbctl.text.failover_times import describe_cached_failures, failover_times_s
 from dnslbctl.text.output import (
     Cell,
     Terminal,
     addresses,
     clock,
     count,
-    duration,
+    duration_text,
     format_expiry,
     paragraph,
     record_value,
@@ -119,7 +119,7 @@ def _change_rows(
     if times_s := failover_times_s(changes):
         summary = summarize_failover_times(times_s)
         yield "time to withdraw", f"{summary} (including delays and retries)"
-    if cache_note := still_cached(changes, from_time(now)):
+    if cache_note := describe_cached_failures(changes, from_time(now)):
         yield "caches", (cache_note, "warn")
 
 
@@ -311,7 +311,7 @@ def _status_head(
         parts.append(f"owner id {status['owner_id']}")
     parts += [
         f"metrics port {status['port']}",
-        f"up {duration(status['uptime_seconds'])}",
+        f"up {duration_text(status['uptime_seconds'])}",
         f"version {status['version']}",
         clock(status["at"], status["at"]),
     ]
@@ -373,7 +373,7 @@ def _agents(agents: Sequence[messages.Agent]) -> Cell:
         text += f"; no report from {', '.join(never_seen)} since this instance started"
     for agent in stale_agents:
         if (age_s := agent["age_seconds"]) is not None:
-            last_seen = f"last reported {duration(age_s)} ago"
+            last_seen = f"last reported {duration_text(age_s)} ago"
             text += f"; {agent['name']} {'is ignored' if age_s < _UNREACHABLE_S_MIN else last_seen}"
     for agent in suspect_agents:
         text += f"; {agent['name']} sees failures that the other agents do not"

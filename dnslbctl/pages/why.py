@@ -20,7 +20,7 @@ from dnslbctl.text.display_terms import (
     STATES,
     RenderContext,
     attribution,
-    treatment_suffix,
+    effective_state_suffix,
     up_count,
     zone_label,
 )
@@ -30,7 +30,7 @@ from dnslbctl.text.output import (
     Terminal,
     addresses,
     clock,
-    duration,
+    duration_text,
     format_expiry,
     paragraph,
     record_value,
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from dnslbctl.state.viewmodel import BalancerModel
 
 _OPEN_STATES = ("held", "failed", "applying", "pending")
-_EARLIER_MAX = 8
+_PAST_DECISIONS_MAX = 8
 _CHECKS_MAX = 4
 
 
@@ -84,13 +84,13 @@ def why_page(
     if past:
         lines += ["", "No votes are stored for that time; see dnslbctl events."]
     if done := [change for change in why["changes"] if change not in open_changes]:
-        newest = done[:_EARLIER_MAX]
+        newest = done[:_PAST_DECISIONS_MAX]
         count_note = f" (latest {len(newest)} of {len(done)})" if len(newest) < len(done) else ""
         lines += ["", terminal.paint(f"earlier changes{count_note}", "bold")]
         lines += changes_page(newest, now, terminal, rejected=rejected)
     if why["history"]:
         lines += ["", terminal.paint("earlier decisions, newest first", "bold")]
-        lines += _decisions_table(why["history"][-_EARLIER_MAX:], now, terminal)
+        lines += _decisions_table(why["history"][-_PAST_DECISIONS_MAX:], now, terminal)
     return lines
 
 
@@ -264,7 +264,7 @@ def _endpoint(
     state_label = terminal.paint(f"{terminal.mark(mark)} {endpoint['state']}", tone)
     absent_label = "DNS state unknown" if report["published"] is None else "not in DNS"
     dns_state = _dns_presence(endpoint, served_values) or absent_label
-    treatment_note = treatment_suffix(endpoint["state"], endpoint["counts_as"])
+    treatment_note = effective_state_suffix(endpoint["state"], endpoint["counts_as"])
     state_detail = f"{since(endpoint['since'], now)}{treatment_note}, {dns_state}"
     lines = [f"{terminal.paint(sanitize(name), 'bold')}  {state_label} for {state_detail}"]
     lines += paragraph(_capitalize(endpoint["reason"]), terminal, 2)
@@ -292,7 +292,7 @@ def _endpoint(
     for agent, vote in endpoint["votes"].items():
         vote_mark, vote_tone = STATES[vote["vote"]]
         age = vote["age_seconds"]
-        last_seen = "no report" if age is None else f"{duration(age)} ago"
+        last_seen = "no report" if age is None else f"{duration_text(age)} ago"
         rows.append(
             (
                 agent,
@@ -340,7 +340,7 @@ def balancer_lines(
         lines.append([("discovery  ", "dim"), (addresses(sources, SHOWN_MAX), "")])
     if delays_s:
         strip = sparkline.duration_sparkline(delays_s, context.terminal.unicode)
-        last_note = f"  the last one took {duration(delays_s[-1])}"
+        last_note = f"  the last one took {duration_text(delays_s[-1])}"
         lines.append([("time to withdraw  ", "dim"), (strip, ""), (last_note, "dim")])
     return lines
 

@@ -35,13 +35,13 @@ from dnslbctl.text import output, streams
 from dnslbctl.usage.raft_usage import (
     COMMANDS,
     MULTI_PREFIX,
-    RAFTADMIN,
+    RAFTADMIN_PREFIX,
     RaftUsageError,
     help_lines,
     parse_raft_command,
 )
 
-PAUSE_S = 0.5
+RETRY_DELAY_S = 0.5
 _NO_LIMIT_TEXT = "indefinitely (set -timeout to limit the wait)"
 _VALUE_FLAGS = ("ca", "crt", "health_check_service", "key", "timeout")
 _BOOLEAN_FLAGS = ("async", "json", "leader", "yes")
@@ -82,10 +82,10 @@ class _HelpRequested(Exception):
 def run(argv: Sequence[str]) -> int:
     """Run `raftadmin` with the given arguments and return its exit code."""
     try:
-        options, positionals = _read_options([*argv])
-        command, call = _read_call(options, positionals)
+        options, positionals = _parse_options([*argv])
+        command, call = _parse_invocation(options, positionals)
     except _HelpRequested:
-        commands = help_lines(RAFTADMIN)
+        commands = help_lines(RAFTADMIN_PREFIX)
         sys.stderr.write("\n".join([_USAGE, *commands, ""]))
         return 2
     except RaftUsageError as error:
@@ -115,7 +115,7 @@ def log(text: str) -> None:
 # ------------------------------------------------------------------------------ the command line
 
 
-def _read_options(argv: list[str]) -> tuple[dict[str, str], list[str]]:
+def _parse_options(argv: list[str]) -> tuple[dict[str, str], list[str]]:
     """Split the arguments into options and the rest, as Go's flag package does.
 
     Raises `cli.UsageError` for an unknown or malformed option, and `_HelpRequested`.
@@ -144,12 +144,12 @@ def _read_options(argv: list[str]) -> tuple[dict[str, str], list[str]]:
     return options, argv
 
 
-def _read_call(flags: dict[str, str], positionals: list[str]) -> tuple[str, cli.Invocation]:
+def _parse_invocation(flags: dict[str, str], positionals: list[str]) -> tuple[str, cli.Invocation]:
     """Translate a raftadmin command line to its command and the equivalent `dnslbctl` call."""
     target, *command_args = positionals or [""]
     if command_args:
         command_args[0] = to_snake(command_args[0])
-    command, arguments = parse_raft_command(command_args, RAFTADMIN)
+    command, arguments = parse_raft_command(command_args, RAFTADMIN_PREFIX)
     previous_index = dict(zip(COMMANDS[command], arguments, strict=True)).get("previous_index", "0")
     if not (previous_index.isascii() and previous_index.isdecimal()):
         raise RaftUsageError(f"previous_index: expected a whole number, not {previous_index!r}")
@@ -242,14 +242,14 @@ def _connect(call: cli.Invocation) -> tuple[CommandSession, Client]:
             client = session.client()
             client.probe()
         except (Unreached, NoLeader) as error:
-            if deadline.left_s < PAUSE_S or not _is_transient(error):
+            if deadline.left_s < RETRY_DELAY_S or not _is_transient(error):
                 raise
             if not is_reported:
                 reason = str(error).removesuffix(IS_IT_RUNNING).removesuffix(CHECK_MEMBERS)
                 limit = "until the timeout" if call.has("--timeout") else _NO_LIMIT_TEXT
                 log("Waiting: " + reason.rstrip("; \n") + f"; retrying {limit}")
                 is_reported = True
-            time.sleep(PAUSE_S)
+            time.sleep(RETRY_DELAY_S)
         else:
             return session, client
 

@@ -33,13 +33,13 @@ def save(path: str, response: Mapping[str, object]) -> str | None:
             )
         warning = "this member's dnslb version is too old to report whether its state is up to date"
     try:
-        _replace(path, str(text).encode())
+        _replace_file(path, str(text).encode())
     except OSError as error:
         raise Failed(f"{path}: {error.strerror}; no snapshot was saved") from error
     return None if warning is None else str(warning)
 
 
-def _replace(path: str, data: bytes) -> None:
+def _replace_file(path: str, data: bytes) -> None:
     path = os.path.realpath(path)
     directory, name = os.path.split(path)
     descriptor, temp_path = tempfile.mkstemp(prefix=f".{name}.", suffix=".part", dir=directory)

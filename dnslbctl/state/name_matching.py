@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from dnslb.api.text import and_more
 from dnslbctl.errors import Refused
 
-LISTED_MAX = 20
+NAMES_LISTED_MAX = 20
 SIMILARITY_MIN = 0.6
 
 
@@ -54,5 +54,5 @@ def similar_names(text: str, names: Iterable[str]) -> list[str]:
 
 def format_candidates(names: list[str]) -> str:
     """Format the candidates of an ambiguous name, one per line."""
-    lines = "".join(f"\n  {name}" for name in names[:LISTED_MAX])
-    return f"{len(names)} names:{lines}" + and_more(len(names) - LISTED_MAX, "\n  ")
+    lines = "".join(f"\n  {name}" for name in names[:NAMES_LISTED_MAX])
+    return f"{len(names)} names:{lines}" + and_more(len(names) - NAMES_LISTED_MAX, "\n  ")

@@ -15,9 +15,9 @@ if TYPE_CHECKING:
 
     Members = Mapping[str, messages.Member]
 
-CATCH_UP_S = 1.0
+CATCH_UP_TIMEOUT_S = 1.0
 """How long to wait for the member list to show a change; a follower learns of it a bit later."""
-_POLL_S = 0.1
+_POLL_INTERVAL_S = 0.1
 MEMBERSHIP_COMMANDS = frozenset({"add_voter", "add_nonvoter", "demote_voter", "remove_server"})
 
 
@@ -36,7 +36,7 @@ def summarize_change(
 
     If the member list does not show the result in time, no numbers are given.
     """
-    id_, deadline = arguments[0], Deadline(CATCH_UP_S)
+    id_, deadline = arguments[0], Deadline(CATCH_UP_TIMEOUT_S)
     while old_members and (new_members := fetch_members(client)):
         if _shows_result(command, arguments, new_members.get(id_)):
             voters = len(voters_of([*new_members.values()]))
@@ -44,7 +44,7 @@ def summarize_change(
             return f"{id_} {change} ({count(voters, 'voter')}, quorum {quorum(voters)})"
         if deadline.left_s <= 0:
             break
-        time.sleep(_POLL_S)
+        time.sleep(_POLL_INTERVAL_S)
     return f"{command} {id_} succeeded; see dnslbctl members"
 
 

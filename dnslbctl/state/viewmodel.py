@@ -92,7 +92,7 @@ class BalancerModel:
     """One load balancer and its endpoint rows, with cached sort order, counts and history."""
 
     __slots__ = (
-        *("_counts", "_health", "_order", "_search_texts", "_urgency"),
+        *("_counts", "_health", "_sorted_keys", "_search_texts", "_urgency"),
         *("head", "name", "positions", "rows", "address_counts"),
     )
 
@@ -105,7 +105,7 @@ class BalancerModel:
         self.positions: dict[Key, int] = {(name, row.id): i for i, row in enumerate(rows)}
         # The number of endpoints of each address.
         self.address_counts = Counter([row.address for row in rows])
-        self._order: list[Key] | None = None
+        self._sorted_keys: list[Key] | None = None
         self._counts: Counter[str] | None = None
         self._urgency: tuple[bool, int, int, float, str] | None = None
         self._health: tuple[int, list[float | None]] = (0, [])
@@ -126,17 +126,17 @@ class BalancerModel:
             if (old_row.counts_as, old_row.flaps) != (row.counts_as, row.flaps):
                 self._counts = self._urgency = None
             if old_row.urgency != row.urgency:
-                self._order = self._urgency = None
+                self._sorted_keys = self._urgency = None
 
     @property
     def ordered_keys(self) -> list[Key]:
         """The keys of all rows, most urgent first."""
-        if self._order is None:
+        if self._sorted_keys is None:
             rows = self.rows
             keys = [*self.positions]
             indexes = sorted(range(len(keys)), key=lambda i: (rows[i].urgency, rows[i].priority))
-            self._order = [keys[i] for i in indexes]
-        return self._order
+            self._sorted_keys = [keys[i] for i in indexes]
+        return self._sorted_keys
 
     def filter_keys(self, keys: Iterable[Key], terms: Iterable[str]) -> list[Key]:
         """Return the keys whose row's search text contains all of `terms`."""
@@ -174,7 +174,7 @@ class BalancerModel:
     def up_count(self) -> int:
         return self.counts["living"]
 
-    def health(self, minute: int, count: int) -> list[float | None]:
+    def health_history(self, minute: int, count: int) -> list[float | None]:
         """Return the fraction of endpoints that were up in each of the last `count` minutes.
 
         The last one is `minute`. A minute in which no endpoint's state was known gives None.
@@ -183,7 +183,7 @@ class BalancerModel:
             # Group identical histories: among thousands of endpoints, most have the same one.
             histories = Counter([(row.history_from, row.history) for row in self.rows])
             series = [(_levels(*run, minute, count), weight) for run, weight in histories.items()]
-            self._health = minute, [_share_up(series, i) for i in range(count)]
+            self._health = minute, [_up_fraction(series, i) for i in range(count)]
         return self._health[1]
 
 
@@ -249,7 +249,7 @@ class ViewModel:
                 for index, values in rows.items():
                     balancer.update_row(int(index), self._row(values))
         if "status" in event:
-            self._complete_attention()
+            self._backfill_alerts()
         self.has_data = True
         return changed_parts
 
@@ -261,7 +261,7 @@ class ViewModel:
             if change["state"] in OPEN_STATES:
                 self._open_changes.setdefault(change["name"], []).append(change)
 
-    def _complete_attention(self) -> None:
+    def _backfill_alerts(self) -> None:
         """Add the `about` field to alerts from older daemons, which do not send it."""
         for alert in self.status["attention"]:
             if "about" not in alert:
@@ -422,7 +422,7 @@ def _levels(first_minute: int, history: str, minute: int, count: int) -> str:
     return levels.ljust(count, history[-1])[:count]
 
 
-def _share_up(series: list[tuple[str, int]], index: int) -> float | None:
+def _up_fraction(series: list[tuple[str, int]], index: int) -> float | None:
     """Return the fraction of endpoints that were up during a given minute, or None if unknown.
 
     A health history has one character per minute, and `index` selects the minute. `series`

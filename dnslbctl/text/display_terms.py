@@ -39,7 +39,7 @@ CHANGES = {
 """The symbol and tone for each state of a DNS change."""
 OVERRIDE_LABELS = {"drain": "drained", "force-up": "forced up", "force-down": "forced down"}
 """The label for each kind of endpoint override."""
-_TREATED_AS = {"living": "up", "dead": "down", "unknown": "unknown"}
+_EFFECTIVE_STATES = {"living": "up", "dead": "down", "unknown": "unknown"}
 """The health state for each value of `counts_as`, the state after damping and overrides."""
 RULE_LABELS = {
     "verdict": "publishes the healthy addresses",
@@ -83,11 +83,11 @@ def attribution(
     return f'by {command["by"]}{age_note} (reason "{command["reason"]}")'
 
 
-def treatment_suffix(state: str, counts_as: str) -> str:
+def effective_state_suffix(state: str, counts_as: str) -> str:
     """Return how dnslb treats an endpoint, to append to its health state; "" if the two agree."""
     if counts_as == "drained":
         return ", drained"
-    effective_state = _TREATED_AS[counts_as]
+    effective_state = _EFFECTIVE_STATES[counts_as]
     return "" if effective_state == state else f" but treated as {effective_state}"
 
 

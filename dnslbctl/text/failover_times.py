@@ -24,7 +24,7 @@ def failover_times_s(changes: Iterable[messages.Change]) -> list[float]:
     return [seconds for _, seconds in samples[-FAILOVERS_MAX:]]
 
 
-def still_cached(changes: Iterable[messages.Change], now_s: float) -> str:
+def describe_cached_failures(changes: Iterable[messages.Change], now_s: float) -> str:
     """Describe the failed addresses that left DNS less than a TTL ago; "" if there are none."""
     expires_s: dict[tuple[str, str], float] = {}
     withdrawn_keys: set[tuple[str, str]] = set()

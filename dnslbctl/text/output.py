@@ -18,7 +18,7 @@ Cell = str | Span
 
 _ANSI_CODES = {"ok": "32", "bad": "1;31", "warn": "33", "held": "33", "dim": "2", "bold": "1"}
 """The ANSI code of each tone that commands use; the console has more (`console.styles`)."""
-_MARKS = {
+_SYMBOLS = {
     "good": ("✓", "+"),
     "bad": ("✗", "x"),
     "warn": ("▲", "!"),
@@ -45,7 +45,7 @@ class Terminal:
         self.colour = colour
         self.unicode = unicode
         # Whether the background is light.
-        self.light = light
+        self.light_theme = light
 
     @classmethod
     def detect(
@@ -69,7 +69,7 @@ class Terminal:
         return f"\x1b[{code}m{text}\x1b[0m" if code else text
 
     def mark(self, name: str) -> str:
-        symbol, ascii_symbol = _MARKS[name]
+        symbol, ascii_symbol = _SYMBOLS[name]
         return symbol if self.unicode else ascii_symbol
 
 
@@ -110,7 +110,7 @@ def _escape(character: str) -> str:
     return f"\\x{code:02x}" if code < 256 else f"\\u{code:04x}"
 
 
-def duration(seconds: float | None) -> str:
+def duration_text(seconds: float | None) -> str:
     """Format a duration with at most two units, such as `4m12s`, `3h04m` or `2d04h`."""
     if seconds is None:
         return "never"
@@ -138,10 +138,10 @@ def short_duration(seconds: float) -> str:
 
 def time_left(seconds: float) -> str:
     """Format a countdown, with two units where `short_duration` would show 1h59m as `1h`."""
-    return short_duration(seconds) if seconds < 100 else duration(seconds)
+    return short_duration(seconds) if seconds < 100 else duration_text(seconds)
 
 
-def milliseconds(seconds: float | None) -> str:
+def format_ms(seconds: float | None) -> str:
     """Format a duration in milliseconds, such as `0.4 ms` or `12 ms`; None gives ""."""
     if seconds is None:
         return ""
@@ -151,7 +151,7 @@ def milliseconds(seconds: float | None) -> str:
 
 def since(timestamp: str | None, now: str) -> str:
     """Format the time elapsed between two RFC 3339 timestamps; "-" if `timestamp` is None."""
-    return "-" if timestamp is None else duration(from_time(now) - from_time(timestamp))
+    return "-" if timestamp is None else duration_text(from_time(now) - from_time(timestamp))
 
 
 def format_expiry(expires_at: str | None, now: str) -> str:
@@ -162,7 +162,7 @@ def format_expiry(expires_at: str | None, now: str) -> str:
     if expires_at is None:
         return "no expiry"
     left_s = from_time(expires_at) - from_time(now)
-    return f"expires in {duration(left_s)}" if left_s > 0 else "expired, not yet lifted"
+    return f"expires in {duration_text(left_s)}" if left_s > 0 else "expired, not yet lifted"
 
 
 def clock(timestamp: str | None, now: str = "") -> str:

@@ -14,7 +14,7 @@ _BAR_THRESHOLDS_S = (0.5, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0)
 """The durations at which each higher bar starts; a fixed scale keeps sparklines comparable."""
 
 
-def health(values: Iterable[float | None], unicode: bool) -> str:
+def health_sparkline(values: Iterable[float | None], unicode: bool) -> str:
     """Draw a health sparkline, in which a higher bar means that more was down.
 
     Each value is the fraction that was up, or None if unknown. Only 1 gets the lowest bar, and only
@@ -39,7 +39,7 @@ def has_no_failures(values: Iterable[float | None]) -> bool:
 
 
 def parse_history(levels: str) -> list[float | None]:
-    """Convert a `history` string of the control API to the values that `health` takes.
+    """Convert a `history` string of the control API to the values that `health_sparkline` takes.
 
     Unknown and unrecognized characters become None.
     """

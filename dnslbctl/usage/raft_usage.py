@@ -28,7 +28,7 @@ COMMANDS: dict[str, tuple[str, ...]] = {
     "stats": (),
     "verify_leader": (),
 }
-TEXTS = {
+HELP = {
     "add_nonvoter": "add a member that replicates the log but does not vote",
     "add_voter": "add or promote a voter, or change its address",
     "applied_index": "show the index of the last applied log entry",
@@ -58,10 +58,10 @@ _EXAMPLE_ARGUMENTS = {
     "operation_token": "TOKEN",
 }
 SAVE_USAGE = "snapshot save FILE"
-SAVE_TEXT = "back up the cluster's replicated state to a file"
-RAFTADMIN = "raftadmin <host:port>"
+SAVE_HELP = "back up the cluster's replicated state to a file"
+RAFTADMIN_PREFIX = "raftadmin <host:port>"
 MULTI_PREFIX = "multi:///"
-DNSLBCTL = "dnslbctl raft"
+DNSLBCTL_PREFIX = "dnslbctl raft"
 NEEDS_CONFIRMATION = ("apply_log", "demote_voter", "remove_server", "shutdown")
 """Destructive commands, which dnslbctl runs only after confirmation or with --yes."""
 OFFLINE_HINT = (
@@ -79,24 +79,24 @@ def canonical_name(word: str) -> str:
     return name if name in COMMANDS else word
 
 
-def usage_of(command: str, program: str = DNSLBCTL) -> str:
+def usage_of(command: str, program: str = DNSLBCTL_PREFIX) -> str:
     """Return a command's usage, such as `add-voter ID ADDRESS [PREVIOUS_INDEX]`."""
     placeholders = [name.upper() for name in COMMANDS[command]]
-    name = command.replace("_", "-") if program == DNSLBCTL else command
+    name = command.replace("_", "-") if program == DNSLBCTL_PREFIX else command
     return " ".join([name, *placeholders]).replace("PREVIOUS_INDEX", "[PREVIOUS_INDEX]")
 
 
 def _help_lines_for(usage: str, text: str) -> list[str]:
-    return [f"usage: {DNSLBCTL} {usage}", "", f"{text[0].upper()}{text[1:]}."]
+    return [f"usage: {DNSLBCTL_PREFIX} {usage}", "", f"{text[0].upper()}{text[1:]}."]
 
 
 def help_for(command: str) -> list[str]:
     """Return the lines of `dnslbctl raft COMMAND --help`."""
     if command == "snapshot save":
-        return [*_help_lines_for(SAVE_USAGE, SAVE_TEXT), *_example("snapshot save dnslb.snapshot")]
-    lines = _help_lines_for(usage_of(command), TEXTS[command])
+        return [*_help_lines_for(SAVE_USAGE, SAVE_HELP), *_example("snapshot save dnslb.snapshot")]
+    lines = _help_lines_for(usage_of(command), HELP[command])
     if command == "snapshot":
-        lines += ["", *_help_lines_for(SAVE_USAGE, SAVE_TEXT)]
+        lines += ["", *_help_lines_for(SAVE_USAGE, SAVE_HELP)]
     if "previous_index" in COMMANDS[command]:
         lines += [
             "With PREVIOUS_INDEX, the change fails unless get-configuration shows that index."
@@ -108,14 +108,14 @@ def help_for(command: str) -> list[str]:
 
 
 def _example(arguments: str) -> list[str]:
-    return ["", "example:", f"  {DNSLBCTL} {arguments}"]
+    return ["", "example:", f"  {DNSLBCTL_PREFIX} {arguments}"]
 
 
-def help_lines(program: str = DNSLBCTL) -> list[str]:
+def help_lines(program: str = DNSLBCTL_PREFIX) -> list[str]:
     """Return the list of Raft commands for the help of `dnslbctl raft` or `raftadmin`."""
-    rows = [(usage_of(command, program), TEXTS[command]) for command in COMMANDS]
-    if program == DNSLBCTL:
-        rows = sorted([*rows, (SAVE_USAGE, SAVE_TEXT)])
+    rows = [(usage_of(command, program), HELP[command]) for command in COMMANDS]
+    if program == DNSLBCTL_PREFIX:
+        rows = sorted([*rows, (SAVE_USAGE, SAVE_HELP)])
     else:  # raftadmin requires every argument, and omits the leader's id
         rows[[*COMMANDS].index("leader")] = ("leader", "show the leader's address")
         rows = [(usage.replace("[", "").replace("]", ""), text) for usage, text in rows]
@@ -133,7 +133,7 @@ def parse_raft_command(argv: list[str], program: str) -> tuple[str, list[str]]:
     """
     if not argv:
         commands = ", ".join(sorted(COMMANDS))
-        hint = "\nSee dnslbctl raft --help for details." if program == DNSLBCTL else ""
+        hint = "\nSee dnslbctl raft --help for details." if program == DNSLBCTL_PREFIX else ""
         raise RaftUsageError(f"Usage: {program} <command> <args...>\nCommands: {commands}{hint}")
     command, arguments = canonical_name(argv[0]), argv[1:]
     if command == "recover":
@@ -141,11 +141,11 @@ def parse_raft_command(argv: list[str], program: str) -> tuple[str, list[str]]:
     if (names := COMMANDS.get(command)) is None:
         commands = ", ".join(sorted(COMMANDS))
         raise RaftUsageError(f"Unknown command {command!r}\nCommands: {commands}")
-    if program == DNSLBCTL and names[len(arguments) :] == ("previous_index",):
+    if program == DNSLBCTL_PREFIX and names[len(arguments) :] == ("previous_index",):
         arguments.append("0")
     if len(arguments) != len(names):
         usage = "".join(f" <{name}>" for name in names)
-        if program == DNSLBCTL:
+        if program == DNSLBCTL_PREFIX:
             usage = usage.replace("<previous_index>", "[previous_index]")
         raise RaftUsageError(f"Usage: {program} {command}{usage}")
     return command, arguments

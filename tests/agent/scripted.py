@@ -10,13 +10,13 @@ from typing import Any
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from dnslb.agent.agent import HealthAgent, NotResolved, ResolvedUpstream, UpstreamSession
+from dnslb.agent.agent import HealthAgent, ResolutionError, ResolvedUpstream, UpstreamSession
 from dnslb.agent.upstream import MonitorListResponse, Upstream, UpstreamError
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
 from dnslb.net.clock import FakeClock
-from dnslb.ports import Deliver, Watched
+from dnslb.ports import DeliverReport, Observable
 from dnslb.sources.receiver.codec import WireMonitors
 from tests.reasons import decode_reasons
 
@@ -25,7 +25,7 @@ MONITOR_2 = Monitor("tcp", "10.0.0.2", 80)
 IPV6_MONITOR = Monitor("tcp", "2001:db8::1", 443)
 
 
-def no_context() -> ssl.SSLContext:
+def fail_on_connect() -> ssl.SSLContext:
     raise AssertionError("no connection is made here")
 
 
@@ -35,7 +35,7 @@ class ScriptedUpstream(Upstream):
     """
 
     def __init__(self, name: str, *monitors: Monitor, rich: bool = False) -> None:
-        super().__init__(f"https://{name}/", "fra-1", no_context)
+        super().__init__(f"https://{name}/", "fra-1", fail_on_connect)
         self.rich = rich
         self.failure_message: str | None = None
         self.post_failure_message: str | None = None
@@ -53,16 +53,16 @@ class ScriptedUpstream(Upstream):
     async def fetch(self) -> MonitorListResponse:
         await trio.lowlevel.checkpoint()
         self.fetch_times.append(trio.current_time())
-        self._fail(self.failure_message)
+        self._maybe_fail(self.failure_message)
         return MonitorListResponse(self.body, self.rich)
 
     async def post(self, body: bytes, *, rich: bool) -> None:
         await trio.sleep(self.post_delay_s)
-        self._fail(self.failure_message or self.post_failure_message)
+        self._maybe_fail(self.failure_message or self.post_failure_message)
         self.posts.append((trio.current_time(), json.loads(body)))
         self.rich_flags.append(rich)
 
-    def _fail(self, sentence: str | None) -> None:
+    def _maybe_fail(self, sentence: str | None) -> None:
         if sentence is not None:
             raise UpstreamError(f"{self.url}: {sentence}")
 
@@ -85,10 +85,10 @@ class ScriptedSource:
     def __init__(self, clock: FakeClock) -> None:
         self.clock = clock
         self.monitor_lists: list[MonitorList] = []
-        self.monitors: Watched[MonitorList] | None = None
-        self.deliver: Deliver | None = None
+        self.monitors: Observable[MonitorList] | None = None
+        self.deliver: DeliverReport | None = None
 
-    async def run(self, deliver: Deliver, monitors: Watched[MonitorList]) -> None:
+    async def run(self, deliver: DeliverReport, monitors: Observable[MonitorList]) -> None:
         self.deliver, self.monitors = deliver, monitors
         while True:
             revision = monitors.revision
@@ -126,7 +126,7 @@ class ScriptedResolver:
         await trio.lowlevel.checkpoint()
         self.lookup_times.append(trio.current_time())
         if self.failure_message is not None:
-            raise NotResolved(self.failure_message)
+            raise ResolutionError(self.failure_message)
         return self.addresses
 
 

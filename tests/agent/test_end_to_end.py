@@ -11,7 +11,13 @@ from typing import Any
 import pytest
 import trio
 
-from dnslb.agent.agent import HealthAgent, Resolve, ResolvedUpstream, UpstreamSession, addresses_of
+from dnslb.agent.agent import (
+    HealthAgent,
+    HostResolver,
+    ResolvedUpstream,
+    UpstreamSession,
+    resolve_host,
+)
 from dnslb.agent.upstream import Upstream
 from dnslb.daemon.alerting.registry import ActiveAlerts
 from dnslb.model.balancers.monitor_list import MonitorList
@@ -26,7 +32,7 @@ from dnslb.sources.receiver.receiver import HealthdReceiver
 from tests.doubles.healthd import GoHealthd
 from tests.doubles.pki import Authority
 from tests.patience import WAIT_TIMEOUT_S
-from tests.sources.prober.endpoints import responder, serving
+from tests.sources.prober.endpoints import responder, run_endpoint
 
 
 class Endpoint:
@@ -57,7 +63,7 @@ class AgentPipeline:
         self.reports: list[Report] = []
         self._report_event = trio.Event()
 
-    def receiver(self, host: str = "127.0.0.1", port: int = 0) -> HealthdReceiver:
+    def make_receiver(self, host: str = "127.0.0.1", port: int = 0) -> HealthdReceiver:
         return HealthdReceiver(
             host=host,
             port=port,
@@ -85,7 +91,7 @@ class AgentPipeline:
             **options,
         )
 
-    def agent_to_all(self, *urls: str, resolve: Resolve = addresses_of) -> HealthAgent:
+    def agent_for_upstreams(self, *urls: str, resolve: HostResolver = resolve_host) -> HealthAgent:
         groups = [
             ResolvedUpstream(url, partial(self.session, url), resolve=resolve) for url in urls
         ]
@@ -127,7 +133,7 @@ async def endpoint() -> AsyncIterator[Endpoint]:
 
 async def test_agent_results_reach_receiver(pipeline: AgentPipeline, nursery: trio.Nursery) -> None:
     """In the rich format: the configured interval is used, IPv6 works, and changes are reported."""
-    receiver = pipeline.receiver()
+    receiver = pipeline.make_receiver()
     await receiver.open()
     with trio.fail_after(WAIT_TIMEOUT_S):
         async with endpoint() as up_server, endpoint() as failing_server:
@@ -168,14 +174,14 @@ async def test_agent_results_reach_receiver(pipeline: AgentPipeline, nursery: tr
 async def test_what_another_agent_sees_fail_is_checked_at_once(
     mode: str, pipeline: AgentPipeline, nursery: trio.Nursery
 ) -> None:
-    receiver = pipeline.receiver()
+    receiver = pipeline.make_receiver()
     await receiver.open()
     with trio.fail_after(WAIT_TIMEOUT_S):
         async with endpoint() as failing_server:
             monitor = failing_server.monitor(interval_s=3600)
             nursery.start_soon(receiver.run, pipeline.deliver, Watchable(MonitorList((monitor,))))
             url = f"https://127.0.0.1:{receiver.port}/"
-            agent = pipeline.agent(url) if mode == "first" else pipeline.agent_to_all(url)
+            agent = pipeline.agent(url) if mode == "first" else pipeline.agent_for_upstreams(url)
             nursery.start_soon(agent.run)
             await pipeline.wait_votes(UP)
             await failing_server.close()
@@ -195,10 +201,10 @@ async def test_endpoint_restored_by_operator_is_rechecked_immediately(
     async def serve(stream: trio.abc.Stream) -> None:
         await responder(b"HTTP/1.1 %s\r\nContent-Length: 0\r\n\r\n" % status)(stream)
 
-    receiver = pipeline.receiver()
+    receiver = pipeline.make_receiver()
     await receiver.open()
     with trio.fail_after(WAIT_TIMEOUT_S):
-        async with serving(serve) as port:
+        async with run_endpoint(serve) as port:
             monitor = Monitor("http", "127.0.0.1", port, interval_s=3600, fall=1)
             nursery.start_soon(receiver.run, pipeline.deliver, Watchable(MonitorList((monitor,))))
             nursery.start_soon(pipeline.agent(f"https://127.0.0.1:{receiver.port}/").run)
@@ -218,7 +224,7 @@ async def test_unchanged_votes_reach_a_restarted_receiver_before_the_keep_alive(
             monitors, port = Watchable(MonitorList((server.monitor(),))), 0
             for _ in range(2):
                 pipeline.reports.clear()
-                receiver = pipeline.receiver(port=port)
+                receiver = pipeline.make_receiver(port=port)
                 await receiver.open()
                 if not port:
                     port = receiver.port
@@ -300,7 +306,7 @@ async def test_second_upstream_takes_over_while_the_first_fails(
 async def test_mode_all_reports_to_every_upstream(
     pipeline: AgentPipeline, nursery: trio.Nursery
 ) -> None:
-    receiver = pipeline.receiver()
+    receiver = pipeline.make_receiver()
     await receiver.open()
     with trio.fail_after(WAIT_TIMEOUT_S):
         async with endpoint() as failing_server:
@@ -309,7 +315,7 @@ async def test_mode_all_reports_to_every_upstream(
             watchable = Watchable(MonitorList((failing_server.monitor(interval_s=0.1),), (0,)))
             nursery.start_soon(receiver.run, pipeline.deliver, watchable)
             urls = (healthd.url, f"https://127.0.0.1:{receiver.port}/")
-            nursery.start_soon(pipeline.agent_to_all(*urls).run)
+            nursery.start_soon(pipeline.agent_for_upstreams(*urls).run)
             await healthd.wait_statuses("fra-1", True)
             await pipeline.wait_votes(UP)
             await failing_server.close()
@@ -324,9 +330,9 @@ async def test_mode_all_reports_to_every_address_of_a_host(
 ) -> None:
     """Two receivers at one port of two addresses; certificates name the host alone."""
     pipeline.server_files = pipeline.authority.issue("lb.example.org", name="service")
-    first_receiver = pipeline.receiver()
+    first_receiver = pipeline.make_receiver()
     await first_receiver.open()
-    second_receiver = pipeline.receiver("127.0.0.2", first_receiver.port)
+    second_receiver = pipeline.make_receiver("127.0.0.2", first_receiver.port)
     await second_receiver.open()
 
     async def resolve(host: str) -> list[str]:
@@ -357,7 +363,7 @@ async def test_mode_all_reports_to_every_address_of_a_host(
             start(first_receiver, "first")
             start(second_receiver, "second")
             url = f"https://lb.example.org:{first_receiver.port}/"
-            nursery.start_soon(pipeline.agent_to_all(url, resolve=resolve).run)
+            nursery.start_soon(pipeline.agent_for_upstreams(url, resolve=resolve).run)
             await wait_reported({"first": UP, "second": UP})
             await failing_server.close()
             await wait_reported({"first": DOWN, "second": DOWN})
@@ -369,7 +375,7 @@ async def test_a_receiver_that_starts_late_is_found(
 ) -> None:
     with trio.fail_after(WAIT_TIMEOUT_S):
         async with endpoint() as up_server:
-            receiver = pipeline.receiver()
+            receiver = pipeline.make_receiver()
             port_holder = await Endpoint.open()
             await port_holder.close()
             nursery.start_soon(pipeline.agent(f"https://127.0.0.1:{port_holder.port}/").run)

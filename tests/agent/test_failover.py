@@ -8,7 +8,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.agent.agent import BACKOFF, FAILBACK_S
+from dnslb.agent.agent import BACKOFF, FAILBACK_INTERVAL_S
 from tests.agent.scripted import IPV6_MONITOR, MONITOR_1, MONITOR_2, ScriptedUpstream, Start
 
 
@@ -21,7 +21,7 @@ async def test_upstream_unreachable_at_startup_is_retried_until_it_responds(
     agent_run = await start(upstream)
     await trio.sleep(120)
     gaps = [b - a for a, b in zip(upstream.fetch_times, upstream.fetch_times[1:], strict=False)]
-    assert gaps[0] == pytest.approx(BACKOFF.first_s)
+    assert gaps[0] == pytest.approx(BACKOFF.initial_s)
     assert gaps[-1] == pytest.approx(BACKOFF.max_s)
     assert gaps == sorted(gaps)
     upstream.failure_message = None
@@ -46,7 +46,7 @@ async def test_failed_post_is_retried_with_latest_results(
     await agent_run.source.report_votes("U")
     await agent_run.source.report_votes("D")
     upstream.post_failure_message = None
-    await trio.sleep(BACKOFF.first_s + 0.1)
+    await trio.sleep(BACKOFF.initial_s + 0.1)
     assert upstream.posted_votes == ["U", "D"]
 
 
@@ -99,7 +99,7 @@ async def test_agent_fails_back_to_first_upstream(start: Start, autojump_clock: 
     await agent_run.source.report_votes("U")
     assert secondary.posted_votes == ["U"]
     primary.failure_message = None
-    await trio.sleep(FAILBACK_S + 1)
+    await trio.sleep(FAILBACK_INTERVAL_S + 1)
     assert primary.posted_votes == ["U"]
     await agent_run.source.report_votes("D")
     assert (primary.posted_votes, secondary.posted_votes) == (["U", "D"], ["U"])

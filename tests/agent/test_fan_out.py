@@ -11,14 +11,14 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.agent.agent import (
-    ABSENCES_MAX,
     ADDRESSES_MAX,
-    RESOLVE_GAP_S,
+    LOOKUP_INTERVAL_S_MIN,
+    MISSED_LOOKUPS_MAX,
     RESOLVE_INTERVAL_S,
-    NotResolved,
+    ResolutionError,
     ResolvedUpstream,
     UpstreamSession,
-    addresses_of,
+    resolve_host,
 )
 from tests.agent.scripted import (
     MONITOR_1,
@@ -104,7 +104,7 @@ async def test_address_removed_from_dns_stops_getting_reports(
     agent_run = await start(groups=[replicas.group])
     await agent_run.source.report_votes("U")
     replicas.resolver.addresses = (A,)
-    await trio.sleep((ABSENCES_MAX - 1) * RESOLVE_INTERVAL_S + 1)
+    await trio.sleep((MISSED_LOOKUPS_MAX - 1) * RESOLVE_INTERVAL_S + 1)
     assert not replicas.upstream_at(B).is_closed, "answers may hold a part of the addresses"
     await trio.sleep(RESOLVE_INTERVAL_S)
     assert replicas.upstream_at(B).is_closed
@@ -142,7 +142,7 @@ async def test_failing_address_is_dropped_after_two_responses_without_it(
     replicas.failing_addresses = {B}
     await start(groups=[replicas.group])
     replicas.resolver.addresses = (A,)
-    await trio.sleep(RESOLVE_GAP_S - 0.1)
+    await trio.sleep(LOOKUP_INTERVAL_S_MIN - 0.1)
     assert not replicas.upstream_at(B).is_closed
     await trio.sleep(2 * RESOLVE_INTERVAL_S)
     assert replicas.upstream_at(B).is_closed
@@ -193,7 +193,7 @@ async def test_failing_upstream_triggers_early_rate_limited_lookup(
     replicas = Replicas(A, B)
     agent_run = await start(groups=[replicas.group])
     await agent_run.source.report_votes("U")
-    await trio.sleep(RESOLVE_GAP_S + 1)
+    await trio.sleep(LOOKUP_INTERVAL_S_MIN + 1)
     # A is replaced by C at another address.
     replicas.upstream_at(A).failure_message = "connection refused"
     replicas.resolver.addresses = (B, C)
@@ -205,7 +205,7 @@ async def test_failing_upstream_triggers_early_rate_limited_lookup(
     await trio.sleep(300)
     lookup_times = replicas.resolver.lookup_times
     gaps = gaps_of(lookup_times)
-    assert min(gaps) >= RESOLVE_GAP_S
+    assert min(gaps) >= LOOKUP_INTERVAL_S_MIN
     assert replicas.upstream_at(A).is_closed
 
 
@@ -246,7 +246,7 @@ async def test_the_number_of_addresses_is_bounded(
     assert agent_run.agent.status_line().endswith(warnings(caplog)[0])
     # Who leaves makes room.
     replicas.resolver.addresses = tuple(addresses[1:])
-    await trio.sleep(ABSENCES_MAX * RESOLVE_INTERVAL_S + 1)
+    await trio.sleep(MISSED_LOOKUPS_MAX * RESOLVE_INTERVAL_S + 1)
     assert len(replicas.upstreams_by_address) == ADDRESSES_MAX + 1
 
 
@@ -277,9 +277,9 @@ async def test_shutdown_closes_connections_to_all_addresses(autojump_clock: Mock
 
 
 async def test_ip_literals_resolve_to_themselves_and_invalid_hosts_fail() -> None:
-    assert await addresses_of("127.0.0.7") == ("127.0.0.7",)
-    assert await addresses_of("::1") == ("::1",)
+    assert await resolve_host("127.0.0.7") == ("127.0.0.7",)
+    assert await resolve_host("::1") == ("::1",)
     for host in ("", "a" * 64, "a..b"):
-        with pytest.raises(NotResolved) as exc_info:
-            await addresses_of(host)
+        with pytest.raises(ResolutionError) as exc_info:
+            await resolve_host(host)
         assert str(exc_info.value)

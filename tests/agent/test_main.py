@@ -88,7 +88,7 @@ async def test_signal_stops_agent_with_exit_code_0(
             process.send_signal(signum)
             assert await process.wait() == 0
             assert process.stderr is not None
-            lines = [json.loads(line) for line in (await read(process.stderr)).splitlines()]
+            lines = [json.loads(line) for line in (await read_stream(process.stderr)).splitlines()]
     finally:
         if process.returncode is None:
             process.kill()
@@ -123,10 +123,10 @@ async def test_unreachable_upstream_is_logged_once_and_agent_keeps_running(tmp_p
         while b"connection refused" not in text:
             text += await process.stderr.receive_some()
         url = text.decode().partition("metrics are at ")[2].split()[0]
-        metrics = await trio.to_thread.run_sync(fetch, url)
+        metrics = await trio.to_thread.run_sync(fetch_lines, url)
         process.terminate()
         assert await process.wait() == 0
-    first_line, *lines = (text + await read(process.stderr)).decode().splitlines()
+    first_line, *lines = (text + await read_stream(process.stderr)).decode().splitlines()
     assert first_line.endswith(f"info dnslb {__version__} starting as an agent")
     assert "warning --key: " in lines[0]
     assert "holds a secret but is world-readable" in lines[0]
@@ -141,13 +141,13 @@ async def test_unreachable_upstream_is_logged_once_and_agent_keeps_running(tmp_p
     assert {"dnslb_held_connections 0", "dnslb_checks_missed_total 0"} <= set(metrics)
 
 
-def fetch(url: str) -> list[str]:
+def fetch_lines(url: str) -> list[str]:
     with urllib.request.urlopen(url, timeout=WAIT_TIMEOUT_S) as response:
         text: str = response.read().decode()
     return text.splitlines()
 
 
-async def read(stream: trio.abc.ReceiveStream) -> bytes:
+async def read_stream(stream: trio.abc.ReceiveStream) -> bytes:
     parts = [chunk async for chunk in stream]
     return b"".join(parts)
 

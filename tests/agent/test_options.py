@@ -13,11 +13,11 @@ FILES = ["-ca", "ca.crt", "-crt", "client.crt", "-key", "client.key"]
 UPSTREAM = ["-upstream", "https://192.0.2.1:8443"]
 
 
-def read(*arguments: str) -> Options:
-    return read_all(*FILES, *UPSTREAM, *arguments)
+def parse(*arguments: str) -> Options:
+    return parse_argv(*FILES, *UPSTREAM, *arguments)
 
 
-def read_all(*arguments: str) -> Options:
+def parse_argv(*arguments: str) -> Options:
     findings = ProblemCollector()
     options = read_options(arguments, "host-1", findings)
     findings.raise_if_fatal()
@@ -25,7 +25,7 @@ def read_all(*arguments: str) -> Options:
 
 
 def test_defaults_match_healthagent() -> None:
-    assert read() == Options(
+    assert parse() == Options(
         name="host-1",
         upstreams=("https://192.0.2.1:8443/",),
         ca=Path("ca.crt"),
@@ -56,7 +56,7 @@ def test_flags_accept_one_or_two_dashes_and_optional_equals_sign(
     arguments: list[str] = []
     for flag, value in flag_values.items():
         arguments += [f"{dashes}{flag}={value}"] if uses_equals else [f"{dashes}{flag}", value]
-    options = read(*arguments, f"{dashes}json-logging", f"{dashes}debug=true")
+    options = parse(*arguments, f"{dashes}json-logging", f"{dashes}debug=true")
     assert options.name == "fra-1"
     assert options.upstreams == ("https://192.0.2.1:8443/", "https://[2001:db8::1]:8443/x")
     assert options.mode == "all"
@@ -66,7 +66,7 @@ def test_flags_accept_one_or_two_dashes_and_optional_equals_sign(
 
 
 def test_last_repeated_flag_wins_but_upstreams_accumulate() -> None:
-    options = read("-name", "a", "-name", "b", "-upstream", "https://b", *UPSTREAM)
+    options = parse("-name", "a", "-name", "b", "-upstream", "https://b", *UPSTREAM)
     assert options.name == "b"
     assert options.upstreams == ("https://192.0.2.1:8443/", "https://b/")
 
@@ -82,16 +82,16 @@ def test_last_repeated_flag_wins_but_upstreams_accumulate() -> None:
 )
 def test_the_log_flags_of_healthagent_change_nothing(flags: str) -> None:
     """They come before the other flags, as in its README and its Dockerfile."""
-    assert read_all(*flags.split(), *FILES, *UPSTREAM) == read()
-    assert read(*flags.split()) == read()
+    assert parse_argv(*flags.split(), *FILES, *UPSTREAM) == parse()
+    assert parse(*flags.split()) == parse()
 
 
 def test_switches_can_be_switched_off() -> None:
-    assert not read("-json-logging=false", "-debug=0").json_logging
+    assert not parse("-json-logging=false", "-debug=0").json_logging
 
 
 def test_empty_flag_value_is_treated_as_unset() -> None:
-    assert read("-upstream-mode=", "-metrics", "") == read()
+    assert parse("-upstream-mode=", "-metrics", "") == parse()
 
 
 def test_invalid_flag_does_not_stop_parsing_of_other_flags() -> None:

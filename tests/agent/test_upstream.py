@@ -15,7 +15,7 @@ from dnslb.net.http.messages import Response, ServerRequest
 from dnslb.net.http.server import HttpServer
 from dnslb.net.listeners import bound_port, open_tcp
 from dnslb.net.tls import ReloadingContext, TlsListener, client_context, server_context
-from dnslb.sources.receiver.codec import MONITORS_TYPE
+from dnslb.sources.receiver.codec import MONITORS_MEDIA_TYPE
 from tests.agent.loopback import DISCONNECTED_MESSAGE, UpstreamFactory, expect_failure, serve
 from tests.doubles.healthd import GoHealthd
 
@@ -54,7 +54,7 @@ async def test_requests_carry_agent_name_and_format(
 
     async def handle(request: ServerRequest) -> Response:
         requests.append(request)
-        return Response(body=b"[]", content_type=f"{MONITORS_TYPE}; charset=utf-8")
+        return Response(body=b"[]", content_type=f"{MONITORS_MEDIA_TYPE}; charset=utf-8")
 
     errors: list[Exception] = []
     server = HttpServer(handle, on_error=errors.append)
@@ -67,10 +67,10 @@ async def test_requests_carry_agent_name_and_format(
     await upstream.post(b"[]", rich=False)
     assert [request.headers["x-agent-name"] for request in requests] == ["fra-1"] * 3
     assert [request.path for request in requests] == ["/a/b"] * 3
-    assert requests[0].headers["accept"].startswith(MONITORS_TYPE)
+    assert requests[0].headers["accept"].startswith(MONITORS_MEDIA_TYPE)
     assert requests[0].headers["accept-encoding"] == "identity"
     content_types = [request.headers["content-type"] for request in requests[1:]]
-    assert content_types == [MONITORS_TYPE, "application/json"]
+    assert content_types == [MONITORS_MEDIA_TYPE, "application/json"]
     assert server.stats.accepted_connections == 1
     assert errors == []
     await authorities.aclose()

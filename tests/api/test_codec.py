@@ -10,22 +10,22 @@ from hypothesis import given, strategies as st
 
 from dnslb.api.codec import Malformed, decode, encode, from_time, to_second_of_day, to_time
 
-INSTANTS = st.integers(-62_135_596_800_000, 253_402_300_799_999)  # years 1 to 9999
+TIMESTAMPS_MS = st.integers(-62_135_596_800_000, 253_402_300_799_999)  # years 1 to 9999
 
 
-@given(INSTANTS)
+@given(TIMESTAMPS_MS)
 def test_time_formatting_matches_datetime(milliseconds: int) -> None:
     instant = datetime(1970, 1, 1, tzinfo=UTC) + timedelta(milliseconds=milliseconds)
     expected = instant.isoformat(timespec="milliseconds").replace(".000+00:00", "+00:00")
     assert to_time(milliseconds / 1000) == expected.replace("+00:00", "Z")
 
 
-@given(INSTANTS)
+@given(TIMESTAMPS_MS)
 def test_times_round_trip(milliseconds: int) -> None:
     assert round(from_time(to_time(milliseconds / 1000)) * 1000) == milliseconds
 
 
-@given(INSTANTS, st.integers(-23 * 60, 23 * 60))
+@given(TIMESTAMPS_MS, st.integers(-23 * 60, 23 * 60))
 def test_offsets_are_understood(milliseconds: int, minutes: int) -> None:
     zone = timezone(timedelta(minutes=minutes))
     try:

@@ -23,14 +23,14 @@ from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.views.status import Status
 from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.clock import FakeClock
-from dnslb.ports import Deliver, Watched
+from dnslb.ports import DeliverReport, Observable
 from tests.doubles.autodns.server import CONTEXT, PASSWORD, USER, AutoDns
 from tests.doubles.autodns.zones import record
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 
-IDLE_S = 0.002
+AUTOJUMP_THRESHOLD_S = 0.002
 """The real idle time after which the mock clock jumps to the next deadline."""
 SHARED_ADDRESS, OTHER_IP = "192.0.2.1", "192.0.2.2"
 
@@ -42,7 +42,7 @@ class ScriptedSource:
         self.votes = {SHARED_ADDRESS: UP, OTHER_IP: UP}
         self._clock = clock
 
-    async def run(self, deliver: Deliver, monitors: Watched[MonitorList]) -> None:
+    async def run(self, deliver: DeliverReport, monitors: Observable[MonitorList]) -> None:
         while True:
             now, monitor_list = self._clock.now(), monitors.value
             votes = bytes(self.votes[monitor.host] for monitor in monitor_list.monitors)
@@ -162,7 +162,12 @@ def main() -> None:
         start_time = time.monotonic()
         with tempfile.TemporaryDirectory() as name:
             benchmark = AutoDnsBenchmark(zones, zone_s)
-            trio.run(benchmark.run, Path(name), bulk, clock=MockClock(autojump_threshold=IDLE_S))
+            trio.run(
+                benchmark.run,
+                Path(name),
+                bulk,
+                clock=MockClock(autojump_threshold=AUTOJUMP_THRESHOLD_S),
+            )
         print(f"    took {time.monotonic() - start_time:.0f} s")
 
 

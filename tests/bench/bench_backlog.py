@@ -38,7 +38,7 @@ from tests.generated.__main__ import ENVIRONMENT
 from tests.generated.dns_script import DnsScript
 from tests.generated.ground_truth import GroundTruth
 from tests.generated.io_doubles import JumpingClock
-from tests.generated.name_servers import Primary
+from tests.generated.name_servers import PrimaryServer
 from tests.generated.scenario import Name, Scenario
 from tests.generated.simulation import Simulation, patched_io
 
@@ -49,7 +49,11 @@ FAILING_SERVER, REFUSED_SERVER = 2, 9
 """The server of `WWW` that fails, and the one whose address the provider refuses."""
 OTHER_ZONES = [f"customer{index:02}.example" for index in range(29)]
 SETTLED_S = 25.0
-SERVING_METHODS = ((DnsScript, "run"), (hosted.HostedService, "respond"), (Primary, "_respond"))
+SERVING_METHODS = (
+    (DnsScript, "run"),
+    (hosted.HostedService, "respond"),
+    (PrimaryServer, "_respond"),
+)
 
 
 class Backlog(NamedTuple):
@@ -193,7 +197,9 @@ async def fail_over(simulation: Simulation, recorder: Recorder, offset: float) -
     truth, call_s, withdrawal_event = simulation.truth, simulation.scenario.call_s, trio.Event()
     services = simulation.network.services
     for address, service in services.items():
-        if isinstance(getattr(service.respond, "__self__", None), Primary | hosted.HostedService):
+        if isinstance(
+            getattr(service.respond, "__self__", None), PrimaryServer | hosted.HostedService
+        ):
             services[address] = service._replace(latency_s=call_s)
 
     def on_write(fqdn: str, _provider: object, _old_values: set[str], new_values: set[str]) -> None:

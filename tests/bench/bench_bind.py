@@ -36,8 +36,8 @@ from dnslb.model.dns.records import Change, Plan, RRset
 from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.clock import Clock
 from dnslb.net.dns.wire import query
-from dnslb.ports import Deliver, Watched
-from dnslb.providers.bind.provider import BATCH_MAX, Rfc2136Provider
+from dnslb.ports import DeliverReport, Observable
+from dnslb.providers.bind.provider import BATCH_SIZE_MAX, Rfc2136Provider
 from dnslb.providers.bind.update_messages import DynamicUpdate, address_rdata
 from tests.providers.bind.harness import TOKEN, WWW, ZONE, address_rrset, provider_on
 from tests.system.servers.named import HOST, KEY, Named, NamedZone, dns_key, key_statement
@@ -74,7 +74,7 @@ async def time_ms(operation: Awaitable[object]) -> float:
 
 
 @contextmanager
-def server_with(records: str) -> Iterator[Named]:
+def bind_server(records: str) -> Iterator[Named]:
     with tempfile.TemporaryDirectory() as directory:
         server = Named(Path(directory), NamedZone(ZONE, records))
         try:
@@ -176,8 +176,10 @@ async def udp_querier(server: Named) -> AsyncIterator[Callable[[], Awaitable[byt
 # ------------------------------------------------------------------------------- 1,000 names
 
 
-async def thousand_names(server: Named) -> None:
-    batches = [NAMES[start : start + BATCH_MAX] for start in range(0, len(NAMES), BATCH_MAX)]
+async def measure_thousand_names(server: Named) -> None:
+    batches = [
+        NAMES[start : start + BATCH_SIZE_MAX] for start in range(0, len(NAMES), BATCH_SIZE_MAX)
+    ]
     bare_ms, provider_ms = list[float](), list[float]()
     async with provider_on(server, fence_token=TOKEN) as provider:
         client = provider._client
@@ -231,7 +233,7 @@ async def time_with_loop_timer(operation: Callable[[], Awaitable[object]]) -> tu
     return total_ms, loop_timer.longest_s * 1e3
 
 
-async def drift_scan(server: Named) -> None:
+async def measure_drift_scan(server: Named) -> None:
     names = frozenset(f"s{i}.{ZONE}" for i in range(SCANNED_RECORDS))
 
     async def by_dnspython() -> None:
@@ -278,7 +280,7 @@ class ScriptedSource:
     def __init__(self) -> None:
         self.ready = trio.Event()
 
-    async def run(self, deliver: Deliver, monitors: Watched[MonitorList]) -> None:
+    async def run(self, deliver: DeliverReport, monitors: Observable[MonitorList]) -> None:
         self.deliver, self.monitors = deliver, monitors.value
         self.ready.set()
         await trio.sleep_forever()
@@ -368,7 +370,7 @@ async def measure_decisions(server: Named, baseline_ms: float) -> None:
     print_timings("daemon: deciding report -> answered", times_ms, baseline_ms)
 
 
-async def thousand_decisions(server: Named) -> None:
+async def measure_thousand_decisions(server: Named) -> None:
     times_ms = []
     async with daemon_on(server, NAMES) as (send_vote, instance):
         vote = UP
@@ -393,15 +395,15 @@ async def thousand_decisions(server: Named) -> None:
 
 
 def main() -> None:
-    with server_with(RECORDS) as server:
+    with bind_server(RECORDS) as server:
         baseline_ms = trio.run(measure_one_change, server)
-        trio.run(thousand_names, server)
-    with server_with("".join(f"s{i} 60 A 192.0.2.1\n" for i in range(SCANNED_RECORDS))) as server:
-        trio.run(drift_scan, server)
-    with server_with("") as server:
+        trio.run(measure_thousand_names, server)
+    with bind_server("".join(f"s{i} 60 A 192.0.2.1\n" for i in range(SCANNED_RECORDS))) as server:
+        trio.run(measure_drift_scan, server)
+    with bind_server("") as server:
         trio.run(partial(measure_decisions, server, baseline_ms))
-    with server_with("") as server:
-        trio.run(thousand_decisions, server)
+    with bind_server("") as server:
+        trio.run(measure_thousand_decisions, server)
 
 
 if __name__ == "__main__":

@@ -20,7 +20,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.current_time import Now
 from dnslb.sources.etcd.codec import KeyVersion
 from dnslb.sources.etcd.source import AgentKeyReader, ReceivedValue
-from dnslb.sources.receiver.codec import WireMonitors, read_monitors, write_statuses
+from dnslb.sources.receiver.codec import WireMonitors, parse_monitors, write_statuses
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
@@ -73,8 +73,8 @@ def main() -> None:
     )
     wire = WireMonitors(MonitorList(monitors, tuple(range(COUNT))))
     votes = bytes([1]) * (COUNT - 1) + bytes([2])
-    legacy_list = read_monitors(wire.legacy_body, is_rich=False)
-    rich_list = read_monitors(wire.rich_body, is_rich=True)
+    legacy_list = parse_monitors(wire.legacy_body, is_rich=False)
+    rich_list = parse_monitors(wire.rich_body, is_rich=True)
     legacy_body = write_statuses(legacy_list, votes, {COUNT - 1: Reason("refused")})
     rich = write_statuses(rich_list, votes, {COUNT - 1: Reason("refused")})
     body_copy = bytes(bytearray(legacy_body))
@@ -93,7 +93,7 @@ def main() -> None:
         ("a value in etcd, one status is new", read_changed),
         ("write legacy statuses", lambda: write_statuses(legacy_list, votes, {})),
         ("write rich statuses", lambda: write_statuses(rich_list, votes, {})),
-        ("read a rich list", lambda: read_monitors(wire.rich_body, is_rich=True)),
+        ("read a rich list", lambda: parse_monitors(wire.rich_body, is_rich=True)),
     ]
     print(f"{COUNT} statuses, legacy body {len(legacy_body)} bytes, rich body {len(rich)} bytes")
     for name, work in cases:

@@ -55,7 +55,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 
 ROOT = Path(__file__).resolve().parents[2]
-NAMES, EACH, FLIPS_PER_TICK = 1000, 10, 500
+NAMES, PER_LB, FLIPS_PER_TICK = 1000, 10, 500
 TICK_S = 0.5
 HEALTHY_TEXT, PANES_TEXT = b"HEALTHY", b"Endpoints"
 KEYS = {
@@ -87,7 +87,7 @@ def large_status() -> Status:
     lbs = [
         lb(
             f"n{i:04}.example.org",
-            *(ep(f"https://10.{i >> 8}.{i & 255}.{j}:443") for j in range(1, EACH + 1)),
+            *(ep(f"https://10.{i >> 8}.{i & 255}.{j}:443") for j in range(1, PER_LB + 1)),
         )
         for i in range(NAMES)
     ]
@@ -140,7 +140,7 @@ def serve(path: str, names: int) -> None:
 # ------------------------------------------------------------------------------------ a terminal
 
 
-class Screen:
+class TerminalProcess:
     """A program on a terminal, started by the constructor."""
 
     def __init__(self, argv: list[str], environ: dict[str, str], size: tuple[int, int]) -> None:
@@ -205,7 +205,7 @@ def measure_starts(environ: dict[str, str], rounds: int) -> None:
             start_time = time.perf_counter()
             subprocess.run([sys.executable, *argv], env=environ, check=True, capture_output=True)
             record_time(name, time.perf_counter() - start_time, count)
-        screen = Screen(console_argv, environ, (80, 24))
+        screen = TerminalProcess(console_argv, environ, (80, 24))
         record_time("console: first paint", screen.wait_for(HEALTHY_TEXT), count)
         record_time("console: takes keys", screen.wait_for(PANES_TEXT), count)
         screen.kill()
@@ -221,7 +221,7 @@ def measure_watching(environ: dict[str, str], server: int, seconds: float) -> No
     time.sleep(seconds)
     alone = (cpu_s(server) - start_cpu_s) / (time.perf_counter() - start_time)
     console_argv = ["-c", PROGRAM]
-    screen = Screen(console_argv, environ, (200, 60))
+    screen = TerminalProcess(console_argv, environ, (200, 60))
     screen.wait_for(PANES_TEXT)
     settle_deadline = time.perf_counter() + 3
     while time.perf_counter() < settle_deadline:
@@ -249,7 +249,7 @@ def measure_watching(environ: dict[str, str], server: int, seconds: float) -> No
     screen.kill()
 
 
-def key_latency_s(screen: Screen, key: bytes) -> float:
+def key_latency_s(screen: TerminalProcess, key: bytes) -> float:
     """Return the time from a key that switches panes until the tabs show the switch."""
     quiet_deadline = time.perf_counter() + 0.07
     while time.perf_counter() < quiet_deadline:
@@ -265,19 +265,19 @@ def key_latency_s(screen: Screen, key: bytes) -> float:
 
 
 def measure_keys(environ: dict[str, str]) -> None:
-    screen = Screen(["-c", PROGRAM], environ, (200, 60))
+    screen = TerminalProcess(["-c", PROGRAM], environ, (200, 60))
     screen.wait_for(PANES_TEXT)
     load_deadline = time.perf_counter() + 2
     while time.perf_counter() < load_deadline:
         screen.read(0.1)
-    press(screen, b"2")
+    time_key_press(screen, b"2")
     print(
         f"\n{'ms of a core until':26}{'it answers':>12}{'worst':>7}{'all is drawn':>14}{'worst':>7}"
     )
     for name, keys in KEYS.items():
         count = 1 if name == "search" else ROUNDS
         first, last_output_s = zip(
-            *(press(screen, keys[i % len(keys)]) for i in range(count)), strict=True
+            *(time_key_press(screen, keys[i % len(keys)]) for i in range(count)), strict=True
         )
         print(
             f"{name:26}{statistics.median(first) * 1e3:12.0f}{max(first) * 1e3:7.0f}"
@@ -286,7 +286,7 @@ def measure_keys(environ: dict[str, str]) -> None:
     screen.kill()
 
 
-def press(screen: Screen, key: bytes) -> tuple[float, float]:
+def time_key_press(screen: TerminalProcess, key: bytes) -> tuple[float, float]:
     """Measure a key press until the first output, and until the last."""
     while screen.read(QUIET_S):
         pass
@@ -325,7 +325,7 @@ def main(
                 if names == 50:
                     measure_starts(environ, start_rounds)
                 print(
-                    f"\n{NAMES * EACH:,} endpoints, {FLIPS_PER_TICK} of {names} names turn every "
+                    f"\n{NAMES * PER_LB:,} endpoints, {FLIPS_PER_TICK} of {names} names turn every "
                     f"{TICK_S:g} s, at 200 x 60"
                 )
                 measure_watching(environ, server.pid, seconds)

@@ -52,7 +52,7 @@ def watch_state(controller: ControllerSim) -> WatchState:
     return WatchState(controller.status, 1, SINGLETON_CLUSTER, (), 0, message, controller.now)
 
 
-def turns_ms(parts: Iterator[object]) -> list[float]:
+def chunk_times_ms(parts: Iterator[object]) -> list[float]:
     """Return the time that each part takes to produce."""
     times_ms: list[float] = []
     while True:
@@ -75,14 +75,14 @@ def time_once(call: Callable[[], object]) -> list[float]:
     return [(time.perf_counter() - start_time) * 1e3]
 
 
-def delta_turns_ms(
+def delta_chunk_times_ms(
     old_state: WatchState, new_state: WatchState, index: EndpointIndex
 ) -> list[float]:
     start_time = time.perf_counter()
     delta = delta_between(old_state, new_state, index)
     diff_ms = (time.perf_counter() - start_time) * 1e3
     assert delta is not None
-    return [diff_ms, *turns_ms(delta.chunks(1))]
+    return [diff_ms, *chunk_times_ms(delta.chunks(1))]
 
 
 def naive_dump(controller: ControllerSim) -> str:
@@ -106,10 +106,12 @@ def measure_shape(controller: ControllerSim) -> None:
             yield family.text()
 
     print_timings("baseline: json.dumps at once", lambda: time_once(lambda: naive_dump(controller)))
-    print_timings("endpoints", lambda: turns_ms(endpoint_chunks(controller.status, controller.now)))
+    print_timings(
+        "endpoints", lambda: chunk_times_ms(endpoint_chunks(controller.status, controller.now))
+    )
     print_timings("status", lambda: time_once(lambda: to_json(watch_state(controller).message)))
-    print_timings("watch: snapshot", lambda: turns_ms(snapshot_chunks(1, old_state)))
-    print_timings("metrics", lambda: turns_ms(metrics()))
+    print_timings("watch: snapshot", lambda: chunk_times_ms(snapshot_chunks(1, old_state)))
+    print_timings("metrics", lambda: chunk_times_ms(metrics()))
     endpoint_index = EndpointIndex()
     list(endpoint_index.rebuild(controller.status))
     monitors = controller.status.monitors.monitors
@@ -117,7 +119,7 @@ def measure_shape(controller: ControllerSim) -> None:
         controller.vote("agent-0", {m.host: "down" for m in monitors[: count * 2 : 2]})
         print_timings(
             f"watch: delta of {count} votes",
-            partial(delta_turns_ms, old_state, watch_state(controller), endpoint_index),
+            partial(delta_chunk_times_ms, old_state, watch_state(controller), endpoint_index),
         )
 
 

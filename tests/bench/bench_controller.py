@@ -67,7 +67,7 @@ class ControllerBenchmark:
         votes[index] = DOWN
         return bytes(votes)
 
-    def recompute(self, votes: bytes) -> list[float]:
+    def time_recompute(self, votes: bytes) -> list[float]:
         """Flip three agents' votes at once, and time each step until the controller is idle."""
         for agent in AGENTS[:2]:
             self.sim.feed(ReportArrived(self.report(agent, votes)))
@@ -105,7 +105,7 @@ def measure(benchmark: ControllerBenchmark) -> None:
         ("all down", bytes([DOWN]) * len(benchmark.all_up_votes)),
         ("all up", benchmark.all_up_votes),
     ):
-        steps = benchmark.recompute(votes)
+        steps = benchmark.time_recompute(votes)
         print_timings(f"full recompute, {label}: one step", steps, f"sum {sum(steps) * 1e3:.1f} ms")
 
 

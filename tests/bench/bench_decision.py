@@ -21,7 +21,7 @@ from dnslb.daemon.instance import Instance
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.clock import Clock
-from dnslb.ports import Deliver, Watched
+from dnslb.ports import DeliverReport, Observable
 
 FLIPS = 200
 ZONE = "$TTL 300\n@ IN SOA ns h ( 1 3600 600 86400 300 )\n IN NS ns\nns IN A 127.0.0.1\n"
@@ -33,7 +33,7 @@ class ScriptedSource:
     def __init__(self) -> None:
         self.ready = trio.Event()
 
-    async def run(self, deliver: Deliver, monitors: Watched[MonitorList]) -> None:
+    async def run(self, deliver: DeliverReport, monitors: Observable[MonitorList]) -> None:
         self.deliver, self.monitors = deliver, monitors.value
         self.ready.set()
         await trio.sleep_forever()

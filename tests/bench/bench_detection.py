@@ -18,12 +18,12 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from tests.bench.side_by_side.command import positive_int, run_round
-from tests.bench.side_by_side.endpoints import CLOSED, SILENT
-from tests.bench.side_by_side.figures import Figures, as_text, rows
+from tests.bench.side_by_side.endpoints import CLOSED_LISTENER, UNREACHABLE_HOST
+from tests.bench.side_by_side.figures import Measurements, as_text, rows
 from tests.bench.side_by_side.network import NetworkNamespace, NetworkSetupError
 from tests.bench.side_by_side.programs import Baseline, Dnslb, Program, Site
 
-TIMES = 5
+ROUNDS = 5
 SHOWN_ROW_PREFIXES = ("closed listener", "silent host", "answers that lack")
 
 
@@ -38,17 +38,17 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--rounds", type=positive_int, default=2, help="of 45 s each (default 2)")
     rounds = parser.parse_args().rounds
-    network, kinds = None, [CLOSED]
+    network, kinds = None, [CLOSED_LISTENER]
     try:
         network = NetworkNamespace()
-        kinds.append(SILENT)
+        kinds.append(UNREACHABLE_HOST)
     except NetworkSetupError as error:
         print(f"silent hosts are left out: {error}")
-    figures: dict[type[Program], Figures] = {
-        program: Figures() for program in (Baseline, Dnslb, FasterDnslb)
+    figures: dict[type[Program], Measurements] = {
+        program: Measurements() for program in (Baseline, Dnslb, FasterDnslb)
     }
     for seed in range(rounds):
-        run_round(figures, 1, kinds * TIMES, network, seed)
+        run_round(figures, 1, kinds * ROUNDS, network, seed)
     if network:
         network.close()
     header, *table = rows({program.title: result.to_json() for program, result in figures.items()})

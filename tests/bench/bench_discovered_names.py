@@ -39,8 +39,8 @@ from tests.system.servers.kube_apiserver import KubeApiServer
 DOMAIN = "apps.example.org"
 ADDRESSES = ("127.1.0.1", "127.1.0.2")
 UP_AFTER_S, SETTLE_S, NEW_NAMES = 3, 15, 5
-CONFIGURED_CASE, WITH_CLIENT = "configured", "configured, one k8s:// source"
-FILE, INGRESSES = "targets file", "Ingresses"
+CONFIGURED_CASE, K8S_CASE = "configured", "configured, one k8s:// source"
+FILE, INGRESS_CASE = "targets file", "Ingresses"
 
 
 class Daemon:
@@ -121,14 +121,12 @@ class Names:
 
     def tables(self, kind: str, count: int) -> str:
         ingresses = f"k8s://{self._kube.name}/ingresses"
-        if kind in (FILE, INGRESSES):
+        if kind in (FILE, INGRESS_CASE):
             source = self._file if kind == FILE else f"{ingresses}?{self._query}"
             limits = "max-names = 5000\nmax-names-per-namespace = 5000\n"
             return f'[discover."{DOMAIN}"]\nfrom = "{source}"\n{limits}{self._policy}'
         listed = f"endpoints = {json.dumps([f'http://{a}:{self._port}/' for a in ADDRESSES])}"
-        first = (
-            f'endpoints-from = "{ingresses}/n0?{self._query}"' if kind == WITH_CLIENT else listed
-        )
+        first = f'endpoints-from = "{ingresses}/n0?{self._query}"' if kind == K8S_CASE else listed
         return "".join(
             f'[lb."n{n}.{DOMAIN}"]\n{listed if n else first}\nhost-header = "n{n}.{DOMAIN}"\n'
             f"{self._policy}"
@@ -136,7 +134,7 @@ class Names:
         )
 
 
-def compare(daemons: dict[str, Daemon], count: int, seconds: float) -> dict[str, float]:
+def compare_idle_usage(daemons: dict[str, Daemon], count: int, seconds: float) -> dict[str, float]:
     """Print what each daemon uses while nothing changes, and return its share of a core."""
     time.sleep(SETTLE_S)
     start_s = {kind: daemon.cpu_s for kind, daemon in daemons.items()}
@@ -150,8 +148,8 @@ def compare(daemons: dict[str, Daemon], count: int, seconds: float) -> dict[str,
     print(as_text([[f"{count} names", "of a core", "memory", "CPU to start"], *rows]))
     for kind, baseline in (
         (FILE, CONFIGURED_CASE),
-        (INGRESSES, CONFIGURED_CASE),
-        (INGRESSES, WITH_CLIENT),
+        (INGRESS_CASE, CONFIGURED_CASE),
+        (INGRESS_CASE, K8S_CASE),
     ):
         cpu_ratio, memory_ratio = cores[kind] / cores[baseline], memory[kind] / memory[baseline]
         print(f"{kind} / {baseline}: CPU {cpu_ratio:.2f}, memory {memory_ratio:.2f}", flush=True)
@@ -166,7 +164,7 @@ def add_names(
         times = []
         used_s, start_time = daemon.cpu_s, time.monotonic()
         for total in range(count + 1, count + NEW_NAMES + 1):
-            if kind == INGRESSES:
+            if kind == INGRESS_CASE:
                 names.create_ingress(total - 1)
             elif kind == FILE:
                 names.write_file(total)
@@ -207,13 +205,13 @@ def main() -> None:
         with ThreadPoolExecutor(4) as pool:
             list(pool.map(names.create_ingress, range(options.names)))
         daemons = {}
-        for index, kind in enumerate((CONFIGURED_CASE, WITH_CLIENT, FILE, INGRESSES)):
+        for index, kind in enumerate((CONFIGURED_CASE, K8S_CASE, FILE, INGRESS_CASE)):
             daemons[kind] = Daemon(directory / str(index), names.tables(kind, options.names))
             stack.callback(daemons[kind].close)
             daemons[kind].wait_published(options.names)
             daemons[kind].start_cpu_s = daemons[kind].cpu_s
-        idle_cores = compare(daemons, options.names, options.seconds)
-        daemons.pop(WITH_CLIENT).close()
+        idle_cores = compare_idle_usage(daemons, options.names, options.seconds)
+        daemons.pop(K8S_CASE).close()
         add_names(names, daemons, options.names, idle_cores)
 
 

@@ -45,7 +45,7 @@ TTL_S, CONCURRENCY, SECONDS_MAX = 5, 20, 25.0
 A, AAAA, SRV = 1, 28, 33
 
 
-class Shape(NamedTuple):
+class ResponseSize(NamedTuple):
     """The number of targets, and of addresses per target and family. A message holds 64 kB."""
 
     targets: int
@@ -53,10 +53,15 @@ class Shape(NamedTuple):
     ipv6: int
 
 
-SHAPES = Shape(25, 4000, 0), Shape(25, 2000, 2000), Shape(100, 1000, 0), Shape(1000, 100, 0)
+RESPONSE_SIZES = (
+    ResponseSize(25, 4000, 0),
+    ResponseSize(25, 2000, 2000),
+    ResponseSize(100, 1000, 0),
+    ResponseSize(1000, 100, 0),
+)
 
 
-def serve(port: int, shape: Shape) -> None:
+def serve(port: int, shape: ResponseSize) -> None:
     """Run a name server whose UDP responses are always truncated."""
     rdatas = {
         A: [bytes([198, 18]) + n.to_bytes(2) for n in range(shape.ipv4)],
@@ -109,7 +114,7 @@ class LoopTimer(trio.abc.Instrument):
         self.longest_cpu_s = max(self.longest_cpu_s, time.thread_time() - self._start_times[1])
 
 
-async def run_baseline(port: int, shape: Shape, seconds: float) -> None:
+async def run_baseline(port: int, shape: ResponseSize, seconds: float) -> None:
     async def fetch(count: int) -> None:
         query = make_query("h000.test", 0)
         for _ in range(count):
@@ -157,7 +162,7 @@ def main() -> None:
     seconds = min(parser.parse_args().seconds, SECONDS_MAX)
     gc.freeze()  # as the daemon does
     gc.set_threshold(*command_line.GC_THRESHOLDS)
-    for shape in SHAPES:
+    for shape in RESPONSE_SIZES:
         print(f"{shape.targets} targets with {shape.ipv4} IPv4 and {shape.ipv6} IPv6 addresses")
         port, alerts = free_port(), ActiveAlerts(lambda: 0.0, lambda: None)
         server = multiprocessing.Process(target=serve, args=(port, shape), daemon=True)

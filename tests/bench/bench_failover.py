@@ -37,7 +37,7 @@ def main() -> None:
         instance = DaemonHarness(Path(name), interval=interval, timeout=timeout)
         try:
             instance.start()
-            instance.wait_answer("1", "2")
+            instance.wait_octets("1", "2")
             failing_endpoint = instance.endpoints[1]
             for hangs, limit in ((False, bound_s), (True, bound_s + 3 * timeout)):
                 failover_times_s, recovery_times_s = [], []
@@ -48,7 +48,7 @@ def main() -> None:
                         failing_endpoint.up(hangs=True)
                     else:
                         failing_endpoint.down()
-                    instance.wait_answer("1")
+                    instance.wait_octets("1")
                     failover_times_s.append(time.monotonic() - start_time)
                     time.sleep(0.17)
                     start_time = time.monotonic()
@@ -60,7 +60,7 @@ def main() -> None:
                         (instance.directory / "state" / "state.json").unlink()
                         instance.zone.write_text(instance.zone.read_text().replace("www", "; www"))
                         instance.start()
-                        instance.wait_answer("1", "2")
+                        instance.wait_octets("1", "2")
                 print_timings("hangs" if hangs else "refuses", failover_times_s, limit)
                 print_timings("returns", recovery_times_s, None)
         finally:

@@ -58,7 +58,7 @@ class Failover(NamedTuple):
     confirmed_s: float
 
 
-def make_double(service: str, records: int, names: int) -> tuple[HostedApi, list[str]]:
+def make_fake_api(service: str, records: int, names: int) -> tuple[HostedApi, list[str]]:
     """Return a double with ``records`` RRsets, and the managed names, spread over the zone."""
     api: Cloudflare | MotoRoute53
     if service == "cloudflare":
@@ -110,7 +110,7 @@ class BenchmarkCase:
         self.label = f"{size[0]:7} {size[1]:5}  {path:15}"
         self.results: list[Failover] = []
         self.calls: list[TimedCall] = []
-        self.api, self.names = make_double(service, *size)
+        self.api, self.names = make_fake_api(service, *size)
         self._time_calls()
         stack.enter_context(self.api.serving())
         self.endpoint = Endpoint()

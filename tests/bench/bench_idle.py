@@ -31,30 +31,29 @@ from tests.bench.side_by_side.command import (
     positive_int,
     print_progress,
 )
-from tests.bench.side_by_side.endpoints import CLOSED
+from tests.bench.side_by_side.endpoints import CLOSED_LISTENER
 from tests.bench.side_by_side.figures import as_text
 from tests.bench.side_by_side.programs import (
-    BareChecker,
+    BareChecker, CheckTask,
     Cluster,
     Dnslb,
     PowerDns,
     Program,
-    Task,
 )
 from tests.bench.side_by_side.watch import DnsWatcher
 
 SETTLE_S = 10.0
 """How long to let the programs finish their startup work, such as verifying the first writes."""
 
-Sample = tuple[float, float]
+UsageSample = tuple[float, float]
 """The share of a core that a program used, and its resident memory in MB."""
 
 
-def run_round(classes: Sequence[type[Program]], seconds: float) -> list[Sample]:
+def run_round(classes: Sequence[type[Program]], seconds: float) -> list[UsageSample]:
     """Start all programs, and return what each uses while nothing fails and nobody queries."""
     with tempfile.TemporaryDirectory(prefix="dnslb-idle-") as name, ExitStack() as stack:
-        servers = Round(stack, [CLOSED] * 3, None, seed=0)
-        task = Task(servers.sites, servers.port, interval_s=1)
+        servers = Round(stack, [CLOSED_LISTENER] * 3, None, seed=0)
+        task = CheckTask(servers.sites, servers.port, interval_s=1)
         programs = [c(Path(name) / f"program-{n}", task) for n, c in enumerate(classes)]
         for program in programs:
             stack.callback(program.stop)
@@ -73,7 +72,7 @@ def run_round(classes: Sequence[type[Program]], seconds: float) -> list[Sample]:
         ]
 
 
-def report(samples: dict[str, Sequence[Sample]]) -> str:
+def report(samples: dict[str, Sequence[UsageSample]]) -> str:
     """Return a table of the means, followed by dnslb's CPU use relative to the others."""
     cores = {title: statistics.mean(c for c, _ in runs) for title, runs in samples.items()}
     table = [["", "% of a core", "in each round", "memory"]]

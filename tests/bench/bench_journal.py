@@ -63,7 +63,7 @@ class JournalBenchmark:
                 self.step(ReportArrived(self.report(agent, votes)))
 
 
-def writing_s(all_lines: list[bytes]) -> float:
+def write_cpu_s(all_lines: list[bytes]) -> float:
     """CPU seconds for the files: as often as `JournalRecorder` writes and syncs them, and
     compressed at the end.
     """
@@ -76,7 +76,7 @@ def writing_s(all_lines: list[bytes]) -> float:
             lines = all_lines[
                 len(all_lines) * batch // batches : len(all_lines) * (batch + 1) // batches
             ]
-            files.put(b"".join(line + b"\n" for line in lines))
+            files.enqueue(b"".join(line + b"\n" for line in lines))
             files.flush()
             if batch % round(SYNC_INTERVAL_S / WRITE_INTERVAL_S) == 0:
                 files.sync()
@@ -104,7 +104,7 @@ def main() -> None:
         benchmark.run(votes_at)
         data = b"\n".join(benchmark.written_lines)
         gzip_mb = len(gzip.compress(data)) / SECONDS * 86400 / 1e6
-        recording_s = benchmark.recording_s + writing_s(benchmark.written_lines)
+        recording_s = benchmark.recording_s + write_cpu_s(benchmark.written_lines)
         print(
             f"{label:20} deciding {benchmark.deciding_s / SECONDS:7.2%} of a core, "
             f"recording {recording_s / SECONDS:7.2%}, {gzip_mb:6.0f} MB a day"

@@ -31,7 +31,7 @@ from tests.system.servers.kube_apiserver import KubeApiServer
 
 ROUNDS = 10
 IDLE_S = 20.0
-STARTS = 10
+START_COUNT = 10
 LEASE_LOG = re.compile(r"^(\S+Z) info \S+ acquired the lease .* \(term (\d+)\)", re.MULTILINE)
 
 
@@ -107,12 +107,12 @@ def measure_startup(directory: Path, fleet: Fleet) -> None:
     """Measure wall and CPU seconds from the process's start until /readyz succeeds."""
     singleton_toml = (
         f'election = "singleton"\ninstance-identifier = "s"\nstate-dir = "{directory / "s"}"\n'
-        f'control-socket = "{directory / "s.sock"}"\n{fleet.publisher}\n'
+        f'control-socket = "{directory / "s.sock"}"\n{fleet.provider_toml}\n'
     )
     k8s_toml = fleet.configure(fleet["r1"]).read_text()
     for label, text in (("-election singleton", singleton_toml), ("-election k8s", k8s_toml)):
         wall_times, cpu_times = [], []
-        for _ in range(STARTS):
+        for _ in range(START_COUNT):
             port = free_port()
             path = directory / "start.toml"
             path.write_text(

@@ -236,11 +236,11 @@ class RecordingSim(ControllerSim):
         self.files.rotate(self.now.wall)
         header = HeaderLine(FORMAT_VERSION, "run", "here", "bench", self.now.wall, is_first)
         size = self.write_lines([header] if is_first else [header, *self.encoder.snapshot_lines()])
-        self.bytes_left = max(recorder.FILE_BYTES_MIN, recorder.FILE_BYTES_FACTOR * size) - size
+        self.bytes_left = max(recorder.FILE_BYTES_MIN, recorder.ROTATION_SIZE_FACTOR * size) - size
 
     def write_lines(self, lines: Iterable[object]) -> int:
         data = b"".join(to_bytes(line) + b"\n" for line in lines)
-        self.files.put(data)
+        self.files.enqueue(data)
         return len(data)
 
     def feed(self, event: Event) -> list[Action]:
@@ -261,7 +261,7 @@ class RecordingSim(ControllerSim):
                         ZoneLookupEnded(name, name.partition(".")[2]) for name in action.names
                     ]
                 elif not isinstance(action, PublishStatus):
-                    queue += self._carry_out(action)
+                    queue += self._execute(action)
         if self.bytes_left <= 0:
             self.files.flush()
             self.begin_file(is_first=False)
@@ -291,7 +291,7 @@ def record_a_day(directory: Path) -> None:
             sim.now = sim.now.later(due_mono - sim.now.mono + 1e-6)
             sim.feed(DeadlineReached())
         sim.now = sim.now.later(ends_mono - sim.now.mono)
-    assert len(sim.applied) == 2 * 24 * 6
+    assert len(sim.applied_plans) == 2 * 24 * 6
     sim.files.flush()
 
 

@@ -35,7 +35,7 @@ from tests.system.servers.kube_apiserver import KubeApiServer
 
 ZONE = "$ORIGIN example.org.\n$TTL 60\n@ SOA ns hostmaster 1 3600 600 86400 60\n@ NS ns.example.\n"
 WAIT_S_MAX = 120.0
-CORDONS = 10
+ROUNDS = 10
 
 
 def address(prefix: str, index: int) -> str:
@@ -127,7 +127,7 @@ class Daemon:
         fields = Path(f"/proc/{self._process.pid}/stat").read_text().split()
         return (int(fields[13]) + int(fields[14])) / os.sysconf("SC_CLK_TCK")
 
-    def discovery_events(self) -> int:
+    def discovery_count(self) -> int:
         """Return how often the controller has received discovered endpoints, by its journal."""
         files = (self._directory / "state/journal").iterdir()
         return sum(file.read_bytes().count(b'"found",') for file in files)
@@ -152,21 +152,21 @@ def measure(kube: Namespace, nodes: Nodes, port: int, edge_count: int) -> None:
     ) as daemon:
         print(f"{edge_count} nodes published after {daemon.wait_published(edge_count):.1f} s")
         print(f"memory then: {daemon.peak_mb():.1f} MB", flush=True)
-        before = daemon.discovery_events()
+        before = daemon.discovery_count()
         for index in range(edge_count):
             nodes.heartbeat(index)
         time.sleep(3)
         cpu_s = daemon.cpu_s()
         time.sleep(10)
         idle_share = (daemon.cpu_s() - cpu_s) / 10
-        print(f"controller events: {before} before, {daemon.discovery_events()} after heartbeats")
+        print(f"controller events: {before} before, {daemon.discovery_count()} after heartbeats")
         times, cpu_s, started_at = [], daemon.cpu_s(), time.monotonic()
-        for index in range(CORDONS):
+        for index in range(ROUNDS):
             nodes.cordon(index)
             times.append(daemon.wait_published(edge_count - index - 1))
             time.sleep(2)
         cpu_s = daemon.cpu_s() - cpu_s - idle_share * (time.monotonic() - started_at)
-        print(f"CPU: {idle_share:.0%} of a core when idle, and {cpu_s / CORDONS:.2f} s per cordon")
+        print(f"CPU: {idle_share:.0%} of a core when idle, and {cpu_s / ROUNDS:.2f} s per cordon")
         print(f"cordon to zone file: median {median(times):.2f} s, maximum {max(times):.2f} s")
         print(f"memory with {edge_count} nodes: {daemon.peak_mb():.1f} MB")
 

@@ -33,7 +33,7 @@ ZONE = "example.org"
 TOKEN = FencingToken("bench", 1, 1, "n")
 WWW = RRsetKey(f"www.{ZONE}", "A")
 RUNS = 7
-SIZES = (10, 10_000)
+ZONE_SIZES = (10, 10_000)
 
 
 @contextmanager
@@ -112,7 +112,7 @@ def measure(settings: dict[str, Any]) -> dict[str, tuple[float, float]]:
 
 def main() -> None:
     print(f"medians of {RUNS}                        bare       ours   ratio")
-    for size in SIZES:
+    for size in ZONE_SIZES:
         with server(size) as settings:
             rows = measure(settings)
         for operation, (baseline_ms, dnslb_ms) in rows.items():

@@ -23,7 +23,7 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
 
-from dnslb.election.raft.consensus.lease import LAN
+from dnslb.election.raft.consensus.lease import LAN_TIMINGS
 from dnslbctl.client import Failed
 from tests.system.raft.harness import Cluster
 
@@ -161,7 +161,7 @@ def measure_operations(cluster: Cluster, rounds: int) -> None:
     durations_s.clear()
     for _ in range(rounds):
         leader = cluster.leader()
-        time.sleep(2 * LAN.lease_s)
+        time.sleep(2 * LAN_TIMINGS.lease_s)
         started_at = time.perf_counter()
         raft_command(cluster, leader, "leadership_transfer")
         durations_s.append(time.perf_counter() - started_at)

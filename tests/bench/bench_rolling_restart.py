@@ -38,14 +38,14 @@ import dns.message
 import dns.rdatatype
 
 from dnslbctl.client import Client
-from tests.bench.side_by_side.programs import Dnslb, Site, Task
+from tests.bench.side_by_side.programs import CheckTask, Dnslb, Site
 from tests.system.ports import HOST, free_port
 from tests.system.servers.web_servers import WebServers
 
 SITES, SIZE = 20, 10
 DOWNTIMES_S = (0.0, 0.02, 0.3, 1.0, 3.0)
-READY_S_MAX, RETURN_S_MAX = 120.0, 60.0
-FOLLOWED_S = 3.0
+READY_S_MAX, RECOVERY_S_MAX = 120.0, 60.0
+POLL_S_MIN = 3.0
 """The minimum time for which an address is polled in DNS after its server recovers."""
 POLL_INTERVAL_S = 0.01
 SLOWDOWN_S_MAX = 0.25
@@ -115,7 +115,7 @@ class RestartTracker:
                 now = time.monotonic()
                 if is_missing:
                     restart.missing_at = now
-                elif now > restart.opened_at + FOLLOWED_S:
+                elif now > restart.opened_at + POLL_S_MIN:
                     self._pending_restarts.remove(restart)
             time.sleep(POLL_INTERVAL_S)
 
@@ -167,7 +167,7 @@ class RolloutWatcher:
             since_s = at_wall - restart.began_wall if restart is not None else -1.0
             if (
                 restart is None
-                or not 0 <= since_s < max(DOWNTIMES_S) + FOLLOWED_S + restart.republish_s
+                or not 0 <= since_s < max(DOWNTIMES_S) + POLL_S_MIN + restart.republish_s
             ):
                 problems.append(f"{address} left DNS {since_s:.1f} s after its restart: {reason}\n")
         return problems
@@ -202,7 +202,7 @@ def measure(minutes: float, seed: int) -> RolloutWatcher:
     ]
     servers = WebServers(port, [restart.address for restart in restarts])
     with tempfile.TemporaryDirectory(prefix="dnslb-rolling-") as name:
-        daemon = Dnslb(Path(name) / "dnslb", Task(sites, port, 1))
+        daemon = Dnslb(Path(name) / "dnslb", CheckTask(sites, port, 1))
         daemon.start()
         try:
             watcher, tracker = RolloutWatcher(daemon), RestartTracker(daemon.port)
@@ -223,7 +223,7 @@ def measure(minutes: float, seed: int) -> RolloutWatcher:
                 if restart.is_drained:
                     watcher.send_override("clear", restart.address)
                 watcher.poll()
-            watcher.wait_until(lambda: watcher.is_complete() and tracker.is_done, RETURN_S_MAX)
+            watcher.wait_until(lambda: watcher.is_complete() and tracker.is_done, RECOVERY_S_MAX)
             watcher.poll()
             watcher.keep_log()
             return watcher

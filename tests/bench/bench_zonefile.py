@@ -120,7 +120,7 @@ async def run_concurrently(work: Callable[[str], Awaitable[object]], zones: list
             nursery.start_soon(work, zone)
 
 
-def replace(file: Path) -> None:
+def replace_file(file: Path) -> None:
     """Perform the same disk operations without any processing, as a baseline."""
     data = file.read_bytes()
     temp_path = file.with_suffix(".new")
@@ -134,7 +134,7 @@ def replace(file: Path) -> None:
     os.close(directory_fd)
 
 
-async def one_large_zone(directory: Path) -> None:
+async def measure_large_zone(directory: Path) -> None:
     file = directory / "large.example.zone"
     hosts = (f"host{i} IN A 10.{i >> 16}.{i >> 8 & 255}.{i & 255}\n" for i in range(RECORDS))
     file.write_text(ZONE_HEADER + "".join(hosts))
@@ -149,7 +149,9 @@ async def one_large_zone(directory: Path) -> None:
         )
         cpu_s = resource.getrusage(resource.RUSAGE_CHILDREN).ru_utime - cpu_before
         print(f"{'   its own CPU':46} {cpu_s * 1e3:8.1f} ms")
-    await time_call("replaced as it is (baseline)", lambda: trio.to_thread.run_sync(replace, file))
+    await time_call(
+        "replaced as it is (baseline)", lambda: trio.to_thread.run_sync(replace_file, file)
+    )
     provider = ZoneFileProvider(directory, clock=FakeClock(wall_at=0.0))
     names = frozenset({"www.large.example"})
     await time_call("first reading", lambda: provider.read("large.example", names))
@@ -164,14 +166,14 @@ async def one_large_zone(directory: Path) -> None:
     await measure_validation(directory, ["large.example"])
 
 
-async def many_small_zones(directory: Path) -> None:
+async def measure_small_zones(directory: Path) -> None:
     zones = [f"z{i}.example" for i in range(ZONES)]
     for zone in zones:
         (directory / f"{zone}.zone").write_text(ZONE_HEADER)
     print(f"\n{ZONES} zones, {ZONE_HEADER.count(chr(10))} records each, all at once")
 
     async def replace_zone(zone: str) -> None:
-        await trio.to_thread.run_sync(replace, directory / f"{zone}.zone")
+        await trio.to_thread.run_sync(replace_file, directory / f"{zone}.zone")
 
     provider = ZoneFileProvider(directory, clock=FakeClock(wall_at=0.0))
     two_ips, one_ip = ("192.0.2.1", "192.0.2.2"), ("192.0.2.1",)
@@ -199,7 +201,7 @@ async def many_small_zones(directory: Path) -> None:
 
 def main() -> None:
     parent = sys.argv[1] if len(sys.argv) > 1 else None
-    for measure in (one_large_zone, many_small_zones):
+    for measure in (measure_large_zone, measure_small_zones):
         with tempfile.TemporaryDirectory(dir=parent) as name:
             trio.run(measure, Path(name))
 

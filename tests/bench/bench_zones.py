@@ -53,10 +53,10 @@ def unique_ip(i: int) -> str:
 class OneNamePerZoneSim(ControllerSim):
     """Finds and reads a zone without looking through all the others."""
 
-    def _carry_out(self, intent: Action) -> Iterable[Event]:
+    def _execute(self, intent: Action) -> Iterable[Event]:
         if isinstance(intent, FindZones):
             return [ZoneLookupEnded(name, name.removeprefix("www.")) for name in intent.names]
-        return super()._carry_out(intent)
+        return super()._execute(intent)
 
     def _read(self, zone: str, names: frozenset[str]) -> ZoneReading | Failure:
         rrsets = {}
@@ -124,7 +124,7 @@ class ZonesBenchmark:
             sim.now = sim.now.later(sum(turns_s))
             for action in actions:
                 if not isinstance(action, PublishStatus):
-                    queue.extend(sim._carry_out(action))
+                    queue.extend(sim._execute(action))
         return timings
 
     def report(self, *, up: bool) -> Event:

@@ -21,7 +21,7 @@ from dnslb.daemon import process
 from dnslb.errors import LocalError
 
 ROOT = Path(__file__).resolve().parents[2]
-Captured = pytest.CaptureFixture[str]
+Capture = pytest.CaptureFixture[str]
 
 
 @pytest.fixture(autouse=True)
@@ -31,7 +31,7 @@ def bare_environment(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("argv", [["-h"], ["--help"], ["-help"], ["help"]])
-def test_help_prints_usage_to_stdout(argv: list[str], capsys: Captured) -> None:
+def test_help_prints_usage_to_stdout(argv: list[str], capsys: Capture) -> None:
     assert run(argv) == 0
     captured = capsys.readouterr()
     assert captured.err == ""
@@ -39,7 +39,7 @@ def test_help_prints_usage_to_stdout(argv: list[str], capsys: Captured) -> None:
 
 
 @pytest.mark.parametrize("argv", [["-version"], ["--version"], ["version"]])
-def test_version_prints_name_and_version(argv: list[str], capsys: Captured) -> None:
+def test_version_prints_name_and_version(argv: list[str], capsys: Capture) -> None:
     assert run(argv) == 0
     assert capsys.readouterr().out == f"dnslb {__version__}\n"
 
@@ -54,7 +54,7 @@ def test_version_prints_name_and_version(argv: list[str], capsys: Captured) -> N
         (["check", "provider", "-cfg", "/nonexistent"], "cannot read /nonexistent"),
     ],
 )
-def test_wrong_usage_is_exit_code_1(argv: list[str], message: str, capsys: Captured) -> None:
+def test_wrong_usage_is_exit_code_1(argv: list[str], message: str, capsys: Capture) -> None:
     assert run(argv) == 1
     captured = capsys.readouterr()
     assert captured.out == ""
@@ -62,7 +62,7 @@ def test_wrong_usage_is_exit_code_1(argv: list[str], message: str, capsys: Captu
     assert all(line.startswith("dnslb: ") for line in captured.err.splitlines())
 
 
-def test_no_arguments_suggests_the_demo(capsys: Captured) -> None:
+def test_no_arguments_suggests_the_demo(capsys: Capture) -> None:
     assert run([]) == 1
     error_lines = capsys.readouterr().err.splitlines()
     assert error_lines[0].startswith("dnslb: no configuration file; use --config FILE")
@@ -104,7 +104,7 @@ def test_command_receives_the_remaining_arguments(
 
 
 def test_keyboard_interrupt_prints_no_traceback(
-    capsys: Captured, monkeypatch: pytest.MonkeyPatch
+    capsys: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def raise_interrupt() -> None:
         async with trio.open_nursery():
@@ -125,7 +125,7 @@ def test_broken_pipe_is_unwrapped_from_the_exception_group() -> None:
 
 
 def test_command_error_prints_one_line_and_exits_with_1(
-    capsys: Captured, monkeypatch: pytest.MonkeyPatch
+    capsys: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def failing_command(argv: object) -> int:
         raise LocalError("the disk is full")
@@ -136,7 +136,7 @@ def test_command_error_prints_one_line_and_exits_with_1(
 
 
 def test_daemon_receives_its_configuration_and_a_reload_function(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capsys: Captured
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capsys: Capture
 ) -> None:
     file = tmp_path / "dnslb.toml"
     file.write_text('election = "singleton"\ninstance-identifier = "one"\ndrift = "report"')

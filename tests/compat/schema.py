@@ -86,15 +86,17 @@ JSON_OBJECTS: Mapping[str, Mapping[str, Any]] = {
 """For each format, the named tuples that are written as JSON objects with `_asdict`."""
 
 REQUIRED_SUFFIX = " is required"
-POSITION_OF = " holds "
+POSITION_SEPARATOR = " holds "
 """Marks the fact that names the field at a position of an array. That name is not stored."""
 
 
-def facts(path: str, kind: inspect.Type, seen_types: set[type], ancestors: tuple[type, ...] = ()):
+def schema_facts(
+    path: str, kind: inspect.Type, seen_types: set[type], ancestors: tuple[type, ...] = ()
+):
     """Yield the facts about a type, and add the classes that it contains to ``seen_types``."""
 
     def nested_facts(suffix: str, inner_type: inspect.Type) -> Iterator[str]:
-        return facts(path + suffix, inner_type, seen_types, ancestors)
+        return schema_facts(path + suffix, inner_type, seen_types, ancestors)
 
     match kind:
         case inspect.Metadata():
@@ -131,13 +133,13 @@ def _record_facts(path: str, kind: Any, seen_types: set[type], ancestors: tuple[
     for index, field in enumerate(kind.fields):
         field_path = f"{path}[{index}]" if is_array else f"{path}.{field.encode_name}"
         if is_array:
-            yield f"{field_path}{POSITION_OF}{field.name}"
+            yield f"{field_path}{POSITION_SEPARATOR}{field.name}"
         # Data that omits a field changes its meaning if the default changes.
         if field.required:
             yield field_path + REQUIRED_SUFFIX
         elif isinstance(field.default, int | float | str | enum.Enum | None):
             yield f"{field_path} defaults to {_json(field.default)}"
-        yield from facts(field_path, field.type, seen_types, ancestors)
+        yield from schema_facts(field_path, field.type, seen_types, ancestors)
 
 
 def _json(value: object) -> str:
@@ -153,7 +155,7 @@ def current_facts(name: str, seen_types: set[type] | None = None) -> set[str]:
     }
     for path, kind in FORMATS.get(name, {}).items():
         format_facts.update(
-            facts(path, inspect.type_info(kind), set() if seen_types is None else seen_types)
+            schema_facts(path, inspect.type_info(kind), set() if seen_types is None else seen_types)
         )
     return format_facts
 
@@ -165,10 +167,10 @@ def published_facts(name: str) -> set[str]:
 
 def breaking_changes(old: set[str], new: set[str]) -> list[str]:
     """Return why data with the ``old`` facts would be misread by code with the ``new`` ones."""
-    positions = {_field_of_array(fact) for fact in new if POSITION_OF in fact}
+    positions = {_field_of_array(fact) for fact in new if POSITION_SEPARATOR in fact}
     problems = []
     for fact in sorted(old - new):
-        if POSITION_OF in fact:
+        if POSITION_SEPARATOR in fact:
             if _field_of_array(fact) in positions:
                 problems.append(f"moved: {fact}")
         elif not fact.endswith(REQUIRED_SUFFIX):
@@ -182,7 +184,7 @@ def breaking_changes(old: set[str], new: set[str]) -> list[str]:
 
 
 def _field_of_array(fact: str) -> tuple[str, str]:
-    field_path, _, field = fact.partition(POSITION_OF)
+    field_path, _, field = fact.partition(POSITION_SEPARATOR)
     return field_path.rpartition("[")[0], field
 
 
@@ -194,7 +196,7 @@ if __name__ == "__main__":
         old_facts, new_facts = published_facts(name), current_facts(name)
         if problems := breaking_changes(old_facts, new_facts):
             raise SystemExit("\n".join([f"the format {name} is no longer compatible:", *problems]))
-        kept_facts = {fact for fact in old_facts if POSITION_OF not in fact}
+        kept_facts = {fact for fact in old_facts if POSITION_SEPARATOR not in fact}
         (DIRECTORY / f"{name}.txt").write_text(
             "".join(f"{f}\n" for f in sorted(kept_facts | new_facts))
         )

@@ -9,10 +9,16 @@ from typing import Literal, NamedTuple
 import pytest
 from msgspec import inspect
 
-from tests.compat.schema import NAMES, breaking_changes, current_facts, facts, published_facts
+from tests.compat.schema import (
+    NAMES,
+    breaking_changes,
+    current_facts,
+    published_facts,
+    schema_facts,
+)
 from tests.tidy import ROOT
 
-NOT_OUR_FORMATS = (
+EXTERNAL_FORMATS = (
     # The APIs of other software.
     "dnslb.daemon.endpoints.kubernetes_discovery.",
     "dnslb.net.kubernetes.",
@@ -60,16 +66,18 @@ def test_every_struct_belongs_to_a_frozen_format() -> None:
     assert [
         struct
         for struct in structs
-        if struct not in covered_classes and not struct.startswith(NOT_OUR_FORMATS)
+        if struct not in covered_classes and not struct.startswith(EXTERNAL_FORMATS)
     ] == []
 
 
 def record(*fields) -> set[str]:
-    return set(facts("x", inspect.type_info(make_dataclass("Record", fields)), set()))
+    return set(schema_facts("x", inspect.type_info(make_dataclass("Record", fields)), set()))
 
 
 def tuple_facts(*names: str) -> set[str]:
-    return set(facts("x", inspect.type_info(NamedTuple("Row", [(n, int) for n in names])), set()))
+    return set(
+        schema_facts("x", inspect.type_info(NamedTuple("Row", [(n, int) for n in names])), set())
+    )
 
 
 KEEPS_TTL_FIELD = ("keeps_ttl", bool, False)

@@ -8,7 +8,7 @@ import msgspec
 
 from dnslb.election import state_codec
 from dnslb.election.raft.storage.state_machine import (
-    DELTA_SINCE,
+    DELTA_VERSION,
     ReplicatedStateMachine,
     to_bytes,
     version_needed,
@@ -31,7 +31,7 @@ RECORD = RecordDecisions(
     {"": ZoneHolder("in"), "example.org": ZoneHolder("out", is_final=True)},
 )
 STORED_FLAPS = {"count": -3, "returned_age_s": None, "changed_age_s": 5.0}
-STORED_PLACES = {"": "p1", "@": "in", "@example.org": "out+"}
+STORED_LOCATIONS = {"": "p1", "@": "in", "@example.org": "out+"}
 AUTO_CHECKS = RecordAutoChecks(
     {"www.example.org": StoredAutoCheck(AutoCheck("https", 443, 404, "https://a"), ("192.0.2.1",))}
 )
@@ -42,7 +42,7 @@ def test_state_file_keeps_the_spelling_of_older_releases() -> None:
     data = state_codec.to_bytes(saved_state)
     content = json.loads(data)["content"]
     assert content["flaps"] == [[*MEMBER, STORED_FLAPS]]
-    assert content["additions"]["places"] == STORED_PLACES
+    assert content["additions"]["places"] == STORED_LOCATIONS
     assert content["additions"]["found"] == {
         "visit://www.example.org": [
             ["", 443, "https", "", "https://a", "", 404, ""],
@@ -63,12 +63,15 @@ def test_raft_command_keeps_the_spelling_of_older_releases() -> None:
     _, _, [(kind, payload)] = msgspec.msgpack.decode(to_bytes((RECORD,), proposer="a", wall=1.0))
     assert (kind, [*payload]) == ("decisions", ["owned", "guard", "places"])
     assert [*payload["guard"]] == ["window", "held", "flaps", "episodes", "lost", "kept_out"]
-    assert (payload["guard"]["flaps"], payload["places"]) == ({MEMBER: STORED_FLAPS}, STORED_PLACES)
+    assert (payload["guard"]["flaps"], payload["places"]) == (
+        {MEMBER: STORED_FLAPS},
+        STORED_LOCATIONS,
+    )
 
 
 def test_holders_alone_need_the_command_version_of_places() -> None:
     record = RecordDecisions({}, GuardMemory(), naming=RECORD.naming)
-    assert version_needed((record,)) == DELTA_SINCE
+    assert version_needed((record,)) == DELTA_VERSION
 
 
 def test_raft_steps_carry_a_new_failure_count_and_a_removed_holder() -> None:

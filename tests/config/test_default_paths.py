@@ -14,8 +14,8 @@ from dnslb.config.load import default_control_socket, default_state_dir
 @pytest.fixture(autouse=True)
 def system(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """A fresh machine, on which `access` behaves as for a non-root user."""
-    monkeypatch.setattr(load, "SYSTEM_SOCKETS", tmp_path / "run" / "dnslb")
-    monkeypatch.setattr(load, "SYSTEM_STATE", tmp_path / "lib" / "dnslb")
+    monkeypatch.setattr(load, "SYSTEM_SOCKET_DIR", tmp_path / "run" / "dnslb")
+    monkeypatch.setattr(load, "SYSTEM_STATE_DIR", tmp_path / "lib" / "dnslb")
 
     def access(path: Path, mode: int) -> bool:
         return path.stat().st_mode & 0o700 & (mode << 6) == mode << 6

@@ -16,7 +16,7 @@ from dnslb.config.tables.table_keys import KEYS
 from tests.config.loading import MINIMAL_ARGV
 
 SECRET = "hunter2secret"
-NO_VARIABLE = f"env:{SECRET} "
+INVALID_ENV_REFERENCE = f"env:{SECRET} "
 URL_WITH_PASSWORD = f"http://me:{SECRET}@192.0.2.1:1"
 DIRECTORY = Path(tempfile.gettempdir())
 
@@ -126,7 +126,7 @@ def test_any_arguments_load_or_give_clean_errors(argv: list[str]) -> None:
     check([*MINIMAL_ARGV, *argv])
 
 
-@given(st.dictionaries(NAMES.map(lambda name: FLAGS_BY_NAME[name].variable), TEXTS, max_size=6))
+@given(st.dictionaries(NAMES.map(lambda name: FLAGS_BY_NAME[name].env_variable), TEXTS, max_size=6))
 def test_any_environment_loads_or_gives_clean_errors(environ: dict[str, str]) -> None:
     check(MINIMAL_ARGV, environ)
 
@@ -137,7 +137,12 @@ def test_any_file_name_loads_or_gives_clean_errors(name: str) -> None:
 
 
 SECRET_FLAG_VALUES = st.sampled_from(
-    [(flag, text) for flag in FLAGS if flag.kind.is_secret for text in (SECRET, NO_VARIABLE)]
+    [
+        (flag, text)
+        for flag in FLAGS
+        if flag.kind.is_secret
+        for text in (SECRET, INVALID_ENV_REFERENCE)
+    ]
     + [(flag, URL_WITH_PASSWORD) for flag in FLAGS if flag.kind.placeholder == "URL"]
 )
 
@@ -148,7 +153,7 @@ def test_errors_never_show_secrets(hiding: tuple[Flag[object], str], value: str)
     check([*MINIMAL_ARGV, f"-{flag.name}", text])
     check([*MINIMAL_ARGV, f"-{flag.name}x={text}"])
     check([*MINIMAL_ARGV, f"-{flag.name}x", text])
-    check([*MINIMAL_ARGV], {flag.variable: text})
+    check([*MINIMAL_ARGV], {flag.env_variable: text})
     check_file(f"{flag.key}x = {toml_string(text)}".encode())
     check_file(f"{flag.key} = {toml_string(text)}".encode())
     check_file(f"{flag.key} = [{value}, {toml_string(text)}]".encode())

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.config.provider_sections import AutodnsConfig
-from dnslb.daemon.reload import change_of_providers, differences_needing_restart
+from dnslb.daemon.reload import differences_needing_restart, provider_change_error
 from dnslb.model.dns.records import Capabilities
 from tests.config.loading import Loader
 
@@ -135,15 +135,15 @@ def test_reload_can_change_zones_and_reports_changes_that_need_a_restart(
     new_config = loader.load(toml.replace("corp.example", "lab.example") + "file-shared = true")
     (notice,) = differences_needing_restart(old_config, new_config).values()
     assert notice.startswith("provider.internal.file-shared has changed from off to on: ")
-    assert change_of_providers(old_config, new_config) is None
+    assert provider_change_error(old_config, new_config) is None
     extended_config = loader.load(
         toml + toml.replace("internal", "b").replace(str(tmp_path), "/tmp")
     )
-    assert change_of_providers(old_config, extended_config) is None
-    assert change_of_providers(extended_config, old_config) is None
+    assert provider_change_error(old_config, extended_config) is None
+    assert provider_change_error(extended_config, old_config) is None
     other_config = loader.load(
         f'owner-id = "o"\n{PUBLIC_TABLE.replace("public", "internal")}', environ=ENVIRON
     )
-    assert change_of_providers(old_config, other_config) == (
+    assert provider_change_error(old_config, other_config) == (
         "changing the providers from internal (file) to internal (autodns) requires a restart"
     )

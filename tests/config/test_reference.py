@@ -25,7 +25,7 @@ from dnslb.config.tables.table_keys import GUARD_KEYS
 from dnslb.model.state.decision_settings import GuardSettings
 
 ROOT = Path(__file__).resolve().parents[2]
-REFERENCE = ROOT / "docs" / "reference" / "configuration.md"
+REFERENCE_PAGE = ROOT / "docs" / "reference" / "configuration.md"
 
 
 def regenerate(text: str) -> str:
@@ -45,12 +45,12 @@ def regenerate(text: str) -> str:
 
 
 def test_reference_matches_the_flag_table() -> None:
-    text = REFERENCE.read_text()
+    text = REFERENCE_PAGE.read_text()
     assert text == regenerate(text), "run python -m tests.config.test_reference"
 
 
 def test_rendering_restores_an_edited_reference_table() -> None:
-    text = REFERENCE.read_text()
+    text = REFERENCE_PAGE.read_text()
     assert text != text.replace("| `--port N` |", "| `--ports N` |")
     assert regenerate(text.replace("| `--port N` |", "| `--ports N` |")) == text
 
@@ -93,7 +93,7 @@ def test_all_publicly_promised_flags_exist() -> None:
 
 
 def toml_example() -> dict[str, object]:
-    example, *_ = re.findall(r"```toml\n(.*?)```", REFERENCE.read_text(), re.DOTALL)
+    example, *_ = re.findall(r"```toml\n(.*?)```", REFERENCE_PAGE.read_text(), re.DOTALL)
     return tomllib.loads(example)
 
 
@@ -112,11 +112,11 @@ def test_the_example_defines_a_primary_and_a_standby() -> None:
 
 def test_the_guard_keys_are_documented_with_their_defaults() -> None:
     guard = GuardSettings()
-    text = " ".join(REFERENCE.read_text().split())
+    text = " ".join(REFERENCE_PAGE.read_text().split())
     assert set(GUARD_KEYS) == {"max-withdraw-total", "window"}
     assert f'`max-withdraw-total` (`"{guard.max_withdraw_total:.0%}"`)' in text
     assert f"`window` ({guard.window_s:g} s)" in text
 
 
 if __name__ == "__main__":
-    REFERENCE.write_text(regenerate(REFERENCE.read_text()))
+    REFERENCE_PAGE.write_text(regenerate(REFERENCE_PAGE.read_text()))

@@ -116,7 +116,7 @@ max-withdraw = "50%"
 max-withdraw-total = "50%"
 window = 60
 """
-OCTODNS = """
+OCTODNS_CONFIG = """
 [octodns]
 directory = "."
 dnslb-zones = ["example.org"]
@@ -243,7 +243,7 @@ def test_configuration_with_all_keys_of_release_0_1_0_loads(
         f'election = "{election}"\nprovider = "{provider}"\n{GENERAL_SETTINGS}{ELECTIONS[election]}'
     )
     text += PROVIDERS[provider] + SOURCES[source] + "\n" + TABLES
-    text += OCTODNS if provider == "octodns" else ""
+    text += OCTODNS_CONFIG if provider == "octodns" else ""
     config = loader.load(text, ())
     assert (config.election, config.provider) == (election, provider)
     assert len(config.loadbalancers) == 3

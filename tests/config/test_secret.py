@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.config.syntax.value_parsing import SECRET_BYTES_MAX, Secret, read_secret
-from dnslb.daemon.observe.logs import file_of, set_up_logging
+from dnslb.daemon.observe.logs import secret_file_of, set_up_logging
 from dnslb.errors import InvalidValue
 
 PASSWORD = "hunter2-very-secret"
@@ -94,7 +94,7 @@ def test_renew_rereads_the_secret_file(tmp_path: Path, caplog: pytest.LogCapture
     path = tmp_path / "pw"
     path.write_text("the first one")
     secret = read_secret(f"file:{path}", {})
-    file = file_of(secret)
+    file = secret_file_of(secret)
     assert file is not None
     for content in ("the first one\n", "", None):
         path.unlink() if content is None else path.write_text(content)
@@ -106,7 +106,7 @@ def test_renew_rereads_the_secret_file(tmp_path: Path, caplog: pytest.LogCapture
     set_up_logging(stream=stream)
     logging.getLogger("dnslb").warning("the service repeats %s", PASSWORD)
     assert stream.getvalue().endswith("the service repeats ***\n")
-    assert file_of(Secret("a text")) is None
+    assert secret_file_of(Secret("a text")) is None
 
 
 @pytest.mark.parametrize("line_ending", ["", "\n", "\r\n"])

@@ -40,7 +40,7 @@ async def read_cnames(provider: Provider, *names: str) -> ZoneReading:
 
 
 class CnameSuite:
-    coexists = True
+    allows_txt_with_cname = True
     """Whether another writer can put a TXT record beside a CNAME."""
     allows_proxied_apex = False
     """Whether the apex may have a proxied CNAME, so that a read does not block it."""
@@ -117,7 +117,7 @@ class CnameSuite:
         self, backend: ProviderHarness
     ) -> None:
         provider = backend.provider
-        if self.coexists:
+        if self.allows_txt_with_cname:
             await backend.edit(KEY, cname(TARGET_A))
         reading = await read_cnames(provider, NEW_NAME)
         assert reading.blockers == {}

@@ -22,7 +22,7 @@ from dnslb.ports import Provider
 from tests.conformance.provider import TOKEN, WWW, ZONE, ProviderHarness, rrset
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
-A, B, C, FOREIGN = "192.0.2.1", "192.0.2.2", "192.0.2.3", "203.0.113.9"
+A, B, C, FOREIGN_IP = "192.0.2.1", "192.0.2.2", "192.0.2.3", "203.0.113.9"
 KEY = RRsetKey(WWW, "A")
 
 
@@ -46,9 +46,9 @@ class ControllerWithProvider:
             adopt_existing=adopt_existing,
             download_interval_s=download_interval_s,
         )
-        self.sim = ControllerSim(sim_settings, state=state or StoredState(), slow=True)
+        self.sim = ControllerSim(sim_settings, state=state or StoredState(), hold_writes=True)
         self.sim.hold_reads = True
-        self.writes: list[float] = []
+        self.write_times: list[float] = []
         """When each write was made."""
         self.reads: list[tuple[float, int]] = []
         """When each read was made, and its calls."""
@@ -63,20 +63,20 @@ class ControllerWithProvider:
     async def run_pending_io(self) -> None:
         """Execute the reads and writes that the controller has requested."""
         sim = self.sim
-        while sim.reads_held or sim.waiting:
-            if sim.reads_held:
-                request = sim.reads_held.pop(0)
+        while sim.pending_reads or sim.queued_plans:
+            if sim.pending_reads:
+                request = sim.pending_reads.pop(0)
                 reading = await self._provider.read(request.zone, request.names, scan=request.scan)
                 self.reads.append((sim.now.mono, reading.calls))
                 sim.feed(ZoneRead(ReadOutcome(request.zone, reading)))
                 continue
-            plan = sim.waiting.pop(0)
+            plan = sim.queued_plans.pop(0)
             write = await self._provider.prepare(plan, TOKEN)
             try:
                 receipt = await write.send()
             finally:
                 await write.aclose()
-            self.writes.append(sim.now.mono)
+            self.write_times.append(sim.now.mono)
             sim.feed(WriteEnded(WriteOutcome(plan, receipt)))
 
     async def feed(self, event: Event) -> None:
@@ -98,13 +98,13 @@ class ControllerWithProvider:
         self.sim.settings = replace(self.sim.settings, loadbalancers=balancers)
         await self.feed(SettingsChanged(self.sim.settings))
 
-    async def assert_quiet_minute(self, writes: int) -> None:
+    async def assert_no_more_writes(self, writes: int) -> None:
         """Check that there have been so many writes, and that a minute adds none."""
-        assert len(self.writes) == writes
+        assert len(self.write_times) == writes
         read_count = len(self.reads)
         await self.wait(60)
         assert len(self.reads) > read_count
-        assert len(self.writes) == writes
+        assert len(self.write_times) == writes
         assert not {"drift", "drift-restored", "rival-writer"} & set(self.sim.kinds())
 
 
@@ -112,7 +112,9 @@ async def stored_rrset(provider: Provider, name: str = WWW) -> RRset | None:
     return (await provider.read(ZONE, frozenset({name}))).rrsets.get(RRsetKey(name, "A"))
 
 
-async def edit(backend: ProviderHarness, controller: ControllerWithProvider, *values: str) -> None:
+async def edit_externally(
+    backend: ProviderHarness, controller: ControllerWithProvider, *values: str
+) -> None:
     """Replace the addresses at WWW behind the controller's back, and let it notice."""
     await backend.edit(KEY, rrset(WWW, *values) if values else None)
     await controller.feed(ZonesPossiblyChanged((ZONE,)))
@@ -125,16 +127,16 @@ class ConvergenceSuite:
         controller = await ControllerWithProvider(
             backend.provider, balancer(WWW, A, B, C, ttl=60)
         ).start()
-        await controller.assert_quiet_minute(writes=1)
+        await controller.assert_no_more_writes(writes=1)
         await controller.vote(A, "down")
-        await controller.assert_quiet_minute(writes=2)
+        await controller.assert_no_more_writes(writes=2)
         await controller.configure(balancer(WWW, A, B, C, ttl=90))
-        await controller.assert_quiet_minute(writes=3)
+        await controller.assert_no_more_writes(writes=3)
         successor = ControllerWithProvider(
             backend.provider, balancer(WWW, A, B, C, ttl=90), state=controller.sim.state
         )
         await successor.start(down_address=A)
-        await successor.assert_quiet_minute(writes=0)
+        await successor.assert_no_more_writes(writes=0)
 
     async def test_repeated_repairs_back_off_but_withdrawals_and_restorations_do_not(
         self, backend: ProviderHarness
@@ -142,15 +144,15 @@ class ConvergenceSuite:
         high_limits = CallLimits((RateLimit(100_000, 1.0),))
         lb = balancer(WWW, A, B, ttl=60)
         controller = await ControllerWithProvider(backend.provider, lb, limits=high_limits).start()
-        controller.writes.clear()
+        controller.write_times.clear()
         for _ in range(3):
-            await edit(backend, controller, A, B, FOREIGN)
-        assert len(controller.writes) == 2
+            await edit_externally(backend, controller, A, B, FOREIGN_IP)
+        assert len(controller.write_times) == 2
         assert "rival-writer" in controller.sim.kinds()
-        await edit(backend, controller)
-        assert len(controller.writes) == 3
-        await edit(backend, controller, A, B, FOREIGN)
-        assert len(controller.writes) == 3
+        await edit_externally(backend, controller)
+        assert len(controller.write_times) == 3
+        await edit_externally(backend, controller, A, B, FOREIGN_IP)
+        assert len(controller.write_times) == 3
         await controller.vote(A, "down")
         current_rrset = await stored_rrset(backend.provider)
         assert current_rrset is not None
@@ -165,22 +167,22 @@ class ConvergenceSuite:
         controller = await ControllerWithProvider(
             backend.provider, lb, limits=limits, download_interval_s=1.0
         ).start()
-        controller.writes.clear()
+        controller.write_times.clear()
         await controller.wait(55)
         assert sum(calls for _, calls in controller.reads[1:]) <= 10
         assert len(controller.reads) > 2
         await controller.vote(A, "down")
-        assert len(controller.writes) == 1
+        assert len(controller.write_times) == 1
 
     async def test_first_record_below_a_wildcard_is_held_until_approved(
         self, backend: ProviderHarness
     ) -> None:
         served, sibling, parent = (f"{label}.wild.{ZONE}" for label in ("a.b", "x.ent", "ent"))
         for record in (
-            rrset(f"*.wild.{ZONE}", FOREIGN),
+            rrset(f"*.wild.{ZONE}", FOREIGN_IP),
             rrset(f"*.wild.{ZONE}", "2001:db8::9"),
             # Its parent is an empty non-terminal, which the wildcard does not cover.
-            rrset(f"host.ent.wild.{ZONE}", FOREIGN),
+            rrset(f"host.ent.wild.{ZONE}", FOREIGN_IP),
         ):
             await backend.edit(record.key, record)
         balancers = (balancer(name, A, ttl=60) for name in (served, sibling, parent))
@@ -198,4 +200,4 @@ class ConvergenceSuite:
         assert controller.sim.command("approve", alert.subject).ok
         await controller.run_pending_io()
         assert await stored_rrset(backend.provider, served) is not None
-        assert not controller.sim.held()
+        assert not controller.sim.held_ids()

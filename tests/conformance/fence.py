@@ -125,7 +125,7 @@ class FenceSuite:
         fence = fence_of(backend)
         await fence.reset(ZONE)
         assert await fence.read(ZONE) is None
-        await self.mark(backend, FOREIGN_TOKEN)
+        await self.write_marker(backend, FOREIGN_TOKEN)
         with pytest.raises(ProviderRefusal, match="others"):
             await fence.take(ZONE, NEXT_TOKEN)
         with pytest.raises(ProviderRefusal, match="others"):
@@ -134,7 +134,7 @@ class FenceSuite:
         await fence.take(ZONE, NEXT_TOKEN, Takeover(previous_owner=FOREIGN_TOKEN.owner_id))
         assert await fence.read(ZONE) == NEXT_TOKEN
 
-    async def mark(self, backend: FenceHarness, token: FencingToken) -> None:
+    async def write_marker(self, backend: FenceHarness, token: FencingToken) -> None:
         """Mark the unmarked zone as another installation would.
 
         A subclass overrides this if its fence writes only its own owner ID.

@@ -65,7 +65,7 @@ class YamlHarness:
         relative_name = name.removesuffix(f".{ZONE}")
         self.file.write_text(yaml.safe_dump({**self._zone(), relative_name: [record]}))
 
-    def mark(self, text: str) -> None:
+    def write_marker(self, text: str) -> None:
         zone = {**self._zone(), "_dnslb": [{"type": "TXT", "ttl": 300, "value": text}]}
         self.file.write_text(yaml.safe_dump(zone))
 

@@ -47,10 +47,10 @@ class TestBindWithTtlLimit:
         controller = await ControllerWithProvider(
             backend.provider, balancer(WWW, A, B, ttl=7200)
         ).start()
-        await controller.assert_quiet_minute(writes=1)
+        await controller.assert_no_more_writes(writes=1)
         assert await stored_rrset(backend.provider) == rrset(WWW, A, B, ttl=3600)
         await controller.configure(balancer(WWW, A, B, ttl=9000))
-        await controller.assert_quiet_minute(writes=2)
+        await controller.assert_no_more_writes(writes=2)
 
 
 class TestPowerDns(ConvergenceSuite):

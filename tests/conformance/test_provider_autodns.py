@@ -17,7 +17,7 @@ from tests.providers.autodns.harness import (
 
 
 class TestAutoDnsProvider(AutoDnsFixtures, ProviderSuite, FenceSuite, CnameSuite):
-    async def mark(self, backend: FenceHarness, token: FencingToken) -> None:
+    async def write_marker(self, backend: FenceHarness, token: FencingToken) -> None:
         assert isinstance(backend, AutoDnsProviderHarness)
         backend.api.zones.records(ZONE).append(marker_record(token))
 

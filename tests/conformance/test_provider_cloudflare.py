@@ -15,6 +15,6 @@ __all__ = ["backend"]
 class TestCloudflare(ProviderSuite, FenceSuite, CnameSuite, ConvergenceSuite):
     allows_proxied_apex = True
 
-    async def mark(self, backend: FenceHarness, token: FencingToken) -> None:
+    async def write_marker(self, backend: FenceHarness, token: FencingToken) -> None:
         assert isinstance(backend, CloudflareHarness)
-        backend.mark(token)
+        backend.write_marker(token)

@@ -43,7 +43,7 @@ from tests.system.servers.named import KEY as TSIG_KEY, NamedZone, StartNamed
 from tests.system.servers.pdns import KEY, Pdns, pdns, pdns_server
 
 __all__ = ["pdns", "pdns_server"]
-EXAMPLES = Path(__file__).parents[2] / "docs/deploy/exec"
+EXAMPLES_DIR = Path(__file__).parents[2] / "docs/deploy/exec"
 SCRIPT = r"""
 set -euf
 file=$1/$3 action=$2
@@ -67,7 +67,7 @@ class ScriptHarness:
         self.file.write_text(f'{WWW} 60 TXT "at our name"\nother.{ZONE} 60 A 198.51.100.2\n')
         for record in (*RECORDS, cname(f"{ALIAS_TARGET}.", ALIAS)):
             self._store(record.key, record)
-        self.mark(TOKEN)
+        self.write_marker(TOKEN)
         command = DnsCommand(shlex.join(["sh", "-c", SCRIPT, "script", str(directory)]))
         self.provider = ExecProvider(command, (ZONE, INNER_ZONE), TOKEN.owner_id)
 
@@ -83,7 +83,7 @@ class ScriptHarness:
             ]
         self.file.write_text("".join(lines))
 
-    def mark(self, token: FencingToken) -> None:
+    def write_marker(self, token: FencingToken) -> None:
         key = RRsetKey(MARKER, "TXT")
         self._store(key, RRset(key, 300, (marker.format_marker(token),)))
 
@@ -102,9 +102,9 @@ class ScriptHarness:
 
 
 class TestExec(ProviderSuite, FenceSuite, CnameSuite):
-    async def mark(self, backend: FenceHarness, token: FencingToken) -> None:
+    async def write_marker(self, backend: FenceHarness, token: FencingToken) -> None:
         assert isinstance(backend, ScriptHarness)
-        backend.mark(token)
+        backend.write_marker(token)
 
     @pytest.fixture
     def backend(self, tmp_path: Path) -> ScriptHarness:
@@ -125,7 +125,7 @@ class HostsFileHarness:
         file.write_text(f"# {WWW}\n198.51.100.1\tnas nas.{ZONE}  # beside {WWW}\n")
         for record in RECORDS:
             self._store(record.key, record)
-        command = DnsCommand(shlex.join([str(EXAMPLES / "hosts"), str(file)]))
+        command = DnsCommand(shlex.join([str(EXAMPLES_DIR / "hosts"), str(file)]))
         self.provider = ExecProvider(command, (ZONE,), TOKEN.owner_id, ownership=False)
 
     def _store(self, key: RRsetKey, new: RRset | None) -> None:
@@ -163,7 +163,7 @@ class TestNsupdateExample(ExampleSuite):
         functions = f"""
             dig() {{ {dig} -p {port} "$@"; }}
             nsupdate() {{ [ "$*" = -g ] && {nsupdate} -p {port} -y {key}; }}
-            . {shlex.quote(str(EXAMPLES / "nsupdate-gss"))}"""
+            . {shlex.quote(str(EXAMPLES_DIR / "nsupdate-gss"))}"""
         (keytab := tmp_path / "keytab").touch()
         command = DnsCommand(shlex.join(["sh", "-c", functions, "script", host, str(keytab)]))
         return BindHarness(server, ExecProvider(command, (ZONE,), TOKEN.owner_id, ownership=False))
@@ -176,7 +176,7 @@ def lexicon(pdns: Pdns, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Powe
     settings = tmp_path / "lexicon.yml"
     settings.write_text(f"provider_name: powerdns\npowerdns:\n  pdns_server: {pdns.url}\n")
     monkeypatch.setenv("LEXICON_POWERDNS_AUTH_TOKEN", KEY)
-    line = shlex.join([sys.executable, str(EXAMPLES / "lexicon"), str(settings)])
+    line = shlex.join([sys.executable, str(EXAMPLES_DIR / "lexicon"), str(settings)])
     command = DnsCommand(line, ["LEXICON_POWERDNS_AUTH_TOKEN"])
     backend = PowerDnsHarness(pdns)
     backend.provider = ExecProvider(command, (ZONE, INNER_ZONE), TOKEN.owner_id)
@@ -190,26 +190,26 @@ async def test_lexicon_example_replaces_an_address_at_powerdns(lexicon: PowerDns
     assert await lexicon.foreign() == foreign_records
 
 
-_KEEPS_TTL = "lexicon keeps the TTL of an existing RRset; dnslb reports that in a notice"
-_APPENDS_ZONE = "lexicon appends the zone to a CNAME's target; dnslb still sees the CNAME"
-LEXICON_LIMITS = {
-    "test_write_applies_exactly_the_plan[ttl]": _KEEPS_TTL,
-    "test_write_applies_exactly_the_plan[several]": _KEEPS_TTL,
-    "test_read_reports_a_cname_both_as_an_alias_and_as_an_rrset": _APPENDS_ZONE,
-    "test_cname_that_has_appeared_is_a_conflict": _APPENDS_ZONE,
+_TTL_LIMITATION = "lexicon keeps the TTL of an existing RRset; dnslb reports that in a notice"
+_CNAME_LIMITATION = "lexicon appends the zone to a CNAME's target; dnslb still sees the CNAME"
+LEXICON_LIMITATIONS = {
+    "test_write_applies_exactly_the_plan[ttl]": _TTL_LIMITATION,
+    "test_write_applies_exactly_the_plan[several]": _TTL_LIMITATION,
+    "test_read_reports_a_cname_both_as_an_alias_and_as_an_rrset": _CNAME_LIMITATION,
+    "test_cname_that_has_appeared_is_a_conflict": _CNAME_LIMITATION,
 }
 
 
 @pytest.mark.long
 class TestLexicon(ProviderSuite, FenceSuite):
-    async def mark(self, backend: FenceHarness, token: FencingToken) -> None:
+    async def write_marker(self, backend: FenceHarness, token: FencingToken) -> None:
         assert isinstance(backend, PowerDnsHarness)
         key = RRsetKey(MARKER, "TXT")
         await backend.edit(key, RRset(key, 300, (f'"{marker.format_marker(token)}"',)))
 
     @pytest.fixture
     def backend(self, lexicon: PowerDnsHarness, request: pytest.FixtureRequest) -> PowerDnsHarness:
-        if reason := LEXICON_LIMITS.get(request.node.name):
+        if reason := LEXICON_LIMITATIONS.get(request.node.name):
             raises = pytest.RaisesGroup(AssertionError)
             request.applymarker(pytest.mark.xfail(reason=reason, raises=raises))
         return lexicon

@@ -44,6 +44,6 @@ class TestHostedServices:
 
 @pytest.mark.long
 class TestHostedServicesInFull(ProviderSuite, FenceSuite, ConvergenceSuite, CnameSuite):
-    async def mark(self, backend: FenceHarness, token: FencingToken) -> None:
+    async def write_marker(self, backend: FenceHarness, token: FencingToken) -> None:
         assert isinstance(backend, HostedHarness)
-        backend.mark(token)
+        backend.write_marker(token)

@@ -25,9 +25,9 @@ pytestmark = pytest.mark.usefixtures("loaded_workers")
 
 
 class TestOctodnsProviderWithYaml(ProviderSuite, FenceSuite):
-    async def mark(self, backend: FenceHarness, token: FencingToken) -> None:
+    async def write_marker(self, backend: FenceHarness, token: FencingToken) -> None:
         assert isinstance(backend, YamlHarness)
-        backend.mark(marker.format_marker(token))
+        backend.write_marker(marker.format_marker(token))
 
     @pytest.fixture
     def backend(self, tmp_path: Path) -> YamlHarness:

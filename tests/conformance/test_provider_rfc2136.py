@@ -29,7 +29,7 @@ class TestRfc2136Provider(BindFixtures, ProviderSuite, FenceSuite):
 class TestRfc2136Cnames(CnameSuite):
     options = CNAME_POLICY
     ownership = True
-    coexists = False
+    allows_txt_with_cname = False
     backend = BindFixtures.backend
 
 
@@ -45,7 +45,7 @@ class TestRfc2136CnamesInInlineSignedZone(TestRfc2136Cnames):
 
 @pytest.mark.long
 class TestRfc2136CnamesInZoneSignedByKnot(CnameSuite):
-    coexists = False
+    allows_txt_with_cname = False
 
     @pytest.fixture
     async def backend(self, knot: StartKnot) -> AsyncIterator[BindHarness]:

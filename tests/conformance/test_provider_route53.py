@@ -15,11 +15,11 @@ __all__ = ["backend"]
 
 
 class TestRoute53(ProviderSuite, FenceSuite, CnameSuite):
-    coexists = False
+    allows_txt_with_cname = False
 
-    async def mark(self, backend: FenceHarness, token: FencingToken) -> None:
+    async def write_marker(self, backend: FenceHarness, token: FencingToken) -> None:
         assert isinstance(backend, Route53Harness)
-        backend.mark(token)
+        backend.write_marker(token)
 
 
 @pytest.mark.long

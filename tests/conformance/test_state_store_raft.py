@@ -11,7 +11,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.election.raft.consensus.lease import LAN
+from dnslb.election.raft.consensus.lease import LAN_TIMINGS
 from dnslb.errors import NoLeader
 from dnslb.net.clock import FakeClock
 from dnslb.ports import StateStore
@@ -44,12 +44,12 @@ class RaftStoreHarness:
                 elector.start_soon(self.daemon.member.elector.run, self.daemon.leases.append)
                 if self.peer is not None:
                     await self.cluster.open(PEER_NAME)
-                await self.lead()
+                await self.become_leader()
                 yield store, states
                 elector.cancel_scope.cancel()
             nursery.cancel_scope.cancel()
 
-    async def lead(self) -> None:
+    async def become_leader(self) -> None:
         assert self.cluster is not None
         while (leader := await self.cluster.wait_lease()) is not self.daemon:
             with contextlib.suppress(NoLeader):  # the caller retries
@@ -70,13 +70,13 @@ class RaftStoreHarness:
         self.peer = await self.cluster.open(PEER_NAME)
         await self.daemon.raft("add_voter", PEER_NAME, self.peer.address, "0")
         await self.cluster.kill(self.peer)
-        await trio.sleep(LAN.lease_s * 10)
+        await trio.sleep(LAN_TIMINGS.lease_s * 10)
         assert self.daemon.member.node.member.role != "leader"
 
     async def repair_storage(self) -> None:
         assert self.cluster is not None
         await self.cluster.open(PEER_NAME)
-        await self.lead()
+        await self.become_leader()
 
     async def damage(self) -> None:
         path = trio.Path(self.directory / NAME / "raft.sqlite")

@@ -42,7 +42,7 @@ class ControlServerHarness:
 
 
 @asynccontextmanager
-async def serving(path: Path) -> AsyncIterator[ControlServerHarness]:
+async def running_server(path: Path) -> AsyncIterator[ControlServerHarness]:
     control = ControlServerHarness(path)
     listener = await open_unix(path)
     async with trio.open_nursery() as nursery:

@@ -23,9 +23,9 @@ PORT = AccessPolicy(SOCKET)
 LOCAL_PEER = PeerIdentity(address=("127.0.0.1", 9))
 REMOTE_PEER = PeerIdentity(address=("192.0.2.9", 9))
 STATUS = ("GET", "/v1/status", b"")
-SYNC = ("POST", "/v1/commands", b'{"kind":"sync"}')
+SYNC_REQUEST = ("POST", "/v1/commands", b'{"kind":"sync"}')
 LEADER = ("POST", "/v1/raft", b'{"command":"leader"}')
-REMOVE = ("POST", "/v1/raft", b'{"command":"remove_server","arguments":["a","0"]}')
+REMOVE_REQUEST = ("POST", "/v1/raft", b'{"command":"remove_server","arguments":["a","0"]}')
 RequestSpec = tuple[str, str, bytes]
 
 
@@ -39,7 +39,7 @@ def peer_with(*roles: str) -> PeerIdentity:
     return PeerIdentity(("192.0.2.9", 9), certificate=CertificateNames("alice", (), uris))
 
 
-def denial(spec: RequestSpec, peer: PeerIdentity, port: AccessPolicy = PORT) -> AccessDenied:
+def expect_denied(spec: RequestSpec, peer: PeerIdentity, port: AccessPolicy = PORT) -> AccessDenied:
     with pytest.raises(AccessDenied) as raised:
         port.check(request(spec, peer))
     return raised.value
@@ -65,34 +65,34 @@ def test_role_determines_read_and_write_access(
     for spec, allowed in (
         (STATUS, can_read),
         (LEADER, can_read),
-        (SYNC, can_write),
-        (REMOVE, can_write),
+        (SYNC_REQUEST, can_write),
+        (REMOVE_REQUEST, can_write),
     ):
         if allowed:
             PORT.check(request(spec, peer_with(*roles)))
         else:
-            assert denial(spec, peer_with(*roles)).kind == "denied"
+            assert expect_denied(spec, peer_with(*roles)).kind == "denied"
 
 
 def test_denial_names_actual_and_required_role() -> None:
-    assert str(denial(SYNC, peer_with("viewer"))) == (
+    assert str(expect_denied(SYNC_REQUEST, peer_with("viewer"))) == (
         "'alice' at 192.0.2.9:9 has read-only access: its certificate has role viewer, but this "
         "request requires operator. Issue such a certificate with: "
         "dnslb pki issue NAME --role operator"
     )
-    assert str(denial(STATUS, peer_with("agent"))) == (
+    assert str(expect_denied(STATUS, peer_with("agent"))) == (
         "'alice' at 192.0.2.9:9 has no access: its certificate has role agent, but this "
         "request requires viewer or operator. Issue such a certificate with: "
         "dnslb pki issue NAME --role viewer"
     )
-    assert "has no role, but" in str(denial(STATUS, peer_with()))
+    assert "has no role, but" in str(expect_denied(STATUS, peer_with()))
 
 
 def test_loopback_grants_no_extra_access_to_certificate() -> None:
     peer = PeerIdentity(
         ("127.0.0.1", 9), certificate=CertificateNames("a", (), ("urn:dnslb:role:agent",))
     )
-    assert denial(STATUS, peer).kind == "denied"
+    assert expect_denied(STATUS, peer).kind == "denied"
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "127.9.9.9", "::1"])
@@ -100,8 +100,8 @@ def test_without_tls_local_clients_have_read_only_access(host: str) -> None:
     peer = PeerIdentity((host, 9))
     PORT.check(request(STATUS, peer))
     PORT.check(request(LEADER, peer))
-    for spec in (SYNC, REMOVE):
-        error = denial(spec, peer)
+    for spec in (SYNC_REQUEST, REMOVE_REQUEST):
+        error = expect_denied(spec, peer)
         assert (error.kind, error.details) == ("control-socket", {"socket": SOCKET})
         assert f"send commands through the control socket {SOCKET}" in str(error)
 
@@ -111,8 +111,8 @@ def test_without_tls_local_clients_have_read_only_access(host: str) -> None:
     [REMOTE_PEER, PeerIdentity(("fe80::1%eth0", 9)), PeerIdentity(("10.0.0.1", 9)), PeerIdentity()],
 )
 def test_without_tls_remote_clients_are_denied(peer: PeerIdentity) -> None:
-    for spec in (STATUS, LEADER, SYNC):
-        error = denial(spec, peer)
+    for spec in (STATUS, LEADER, SYNC_REQUEST):
+        error = expect_denied(spec, peer)
         assert (error.kind, error.details) == ("denied", {})
         assert "has no TLS certificate, so it accepts only local clients" in str(error)
 
@@ -120,8 +120,8 @@ def test_without_tls_remote_clients_are_denied(peer: PeerIdentity) -> None:
 def test_insecure_mode_grants_remote_clients_read_only_access() -> None:
     port = AccessPolicy(SOCKET, insecure=True)
     port.check(request(STATUS, REMOTE_PEER))
-    assert denial(SYNC, REMOTE_PEER, port).kind == "control-socket"
-    assert denial(STATUS, peer_with("agent"), port).kind == "denied"
+    assert expect_denied(SYNC_REQUEST, REMOTE_PEER, port).kind == "control-socket"
+    assert expect_denied(STATUS, peer_with("agent"), port).kind == "denied"
 
 
 # ------------------------------------------------------------------------- questions and commands

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dnslb.control.alert_facts import about_message
+from dnslb.control.alert_facts import alert_facts_message
 from dnslb.model.views.status import AlertFacts, StatusAlert
 
 NAMES = {"www.example.org", "api.example.org"}
@@ -12,20 +12,20 @@ OUTAGE = StatusAlert.new(
 
 
 def test_text_is_ignored_if_the_facts_are_known() -> None:
-    assert about_message(OUTAGE, NAMES) == {}
+    assert alert_facts_message(OUTAGE, NAMES) == {}
 
 
 def test_text_is_parsed_if_the_facts_are_unknown() -> None:
-    message = about_message(OUTAGE._replace(facts=None), NAMES)
+    message = alert_facts_message(OUTAGE._replace(facts=None), NAMES)
     assert message == {"held": ["5f1c9a02"], "names": ["www.example.org"]}
 
 
 def test_names_that_are_not_configured_here_are_left_out() -> None:
     facts = AlertFacts(("h",), "new.example.org", ("new.example.org", "api.example.org"), "s", "c")
-    message = about_message(OUTAGE._replace(facts=facts), NAMES)
+    message = alert_facts_message(OUTAGE._replace(facts=facts), NAMES)
     assert message == {"held": ["h"], "names": ["api.example.org"], "server": "s", "command": "c"}
 
 
 def test_name_in_the_subject_takes_precedence() -> None:
     alert = OUTAGE._replace(subject="www.example.org A", facts=AlertFacts(name="api.example.org"))
-    assert about_message(alert, NAMES) == {"name": "www.example.org"}
+    assert alert_facts_message(alert, NAMES) == {"name": "www.example.org"}

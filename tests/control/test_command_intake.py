@@ -10,7 +10,7 @@ import trio
 
 from dnslb.model.command_stamp import Stamp
 from dnslb.model.operator_commands import Command, CommandReply
-from tests.control.server_harness import get, serving
+from tests.control.server_harness import get, running_server
 from tests.patience import WAIT_TIMEOUT_S
 
 NOW = Stamp(7, "3-r2.ab", 100_000_000)
@@ -35,7 +35,7 @@ def post(query: str = "") -> bytes:
 async def test_command_gets_the_earliest_stamp(
     tmp_path: Path, query: str, expected_stamp: Stamp
 ) -> None:
-    async with serving(tmp_path / "s") as control:
+    async with running_server(tmp_path / "s") as control:
         control.operations.current_stamp = NOW
         assert b" 200 " in await control.request(post(query))
         server_stamp = json.loads(
@@ -51,7 +51,7 @@ async def test_command_gets_the_earliest_stamp(
 
 @pytest.mark.parametrize("query", ["id=a%0Ab", "stamp=7", "stamp=", "age_ms=-1", "age_ms=nan"])
 async def test_invalid_order_parameter_is_rejected_by_name(tmp_path: Path, query: str) -> None:
-    async with serving(tmp_path / "s") as control:
+    async with running_server(tmp_path / "s") as control:
         response = await control.request(post(f"?{query}"))
     assert b" 400 " in response
     assert f'"error":"{query.partition("=")[0]}: '.encode() in response
@@ -69,7 +69,7 @@ async def test_command_is_dropped_when_its_client_goes(tmp_path: Path, hung_meth
         finally:
             dropped.set()
 
-    async with serving(tmp_path / "s") as control:
+    async with running_server(tmp_path / "s") as control:
         setattr(control.operations, hung_method, hang)
         with trio.fail_after(WAIT_TIMEOUT_S):
             async with await trio.open_unix_socket(control.path) as stream:
@@ -80,7 +80,7 @@ async def test_command_is_dropped_when_its_client_goes(tmp_path: Path, hung_meth
 
 
 async def test_request_that_waited_unread_is_not_run(tmp_path: Path) -> None:
-    async with serving(tmp_path / "s") as control:
+    async with running_server(tmp_path / "s") as control:
         async with await trio.open_unix_socket(control.path) as stream:
             await stream.send_all(post())
             stream.socket.close()
@@ -93,7 +93,7 @@ async def test_half_closed_client_gets_its_response(tmp_path: Path) -> None:
         await trio.sleep(0.3)
         return CommandReply(True, ("done",))
 
-    async with serving(tmp_path / "s") as control:
+    async with running_server(tmp_path / "s") as control:
         control.operations.perform = slow_perform  # type: ignore[method-assign]
         async with await trio.open_unix_socket(control.path) as stream:
             await stream.send_all(post())

@@ -19,8 +19,8 @@ from dnslb.control.serializers import change_message
 from dnslb.control.watch import (
     CACHE_FRESH_S,
     HEARTBEAT_S,
-    POLL_EVERY_S,
-    POLL_S_MAX,
+    POLL_INTERVAL_S,
+    POLL_TIMEOUT_S,
     LeaderCache,
     WatchStreams,
 )
@@ -119,18 +119,18 @@ async def test_watch_stream_on_follower_includes_changes_of_the_leader(
         WatchStreams(operations, operations, INSTANCE_INFO, clock, cache).stream(trio.Event())
     ) as stream:
         reader = EventReader(stream)
-        await reader.next()
+        await reader.next_event()
         assert ids(reader.client_state.other_fields["changes"]) == ["h1", "p1"]
         assert reader.client_state.other_fields["status"]["held_changes"] == 1
         leader.changes = leader.changes[1:]
         began_at = trio.current_time()
         while ids(reader.client_state.other_fields["changes"]) != ["p1"]:
-            await reader.next()
-        assert trio.current_time() - began_at <= POLL_EVERY_S + HEARTBEAT_S
+            await reader.next_event()
+        assert trio.current_time() - began_at <= POLL_INTERVAL_S + HEARTBEAT_S
         assert reader.client_state.other_fields["status"]["held_changes"] == 0
         operations.members = SINGLETON_CLUSTER
         while ids(reader.client_state.other_fields["changes"]) != ["mine"]:
-            await reader.next()
+            await reader.next_event()
         assert reader.client_state.other_fields["status"]["role"] == "leader"
 
 
@@ -142,16 +142,16 @@ async def test_leader_requests_are_cached_and_time_limited(autojump_clock: Clock
     for _ in range(5):
         assert await cache.poll_changes() is first_response
     assert len(leader.requests) == 1
-    await trio.sleep(POLL_EVERY_S)
+    await trio.sleep(POLL_INTERVAL_S)
     assert await cache.poll_changes() is first_response, (
         "the same as long as nothing in it is another"
     )
     assert len(leader.requests) == 2
-    await trio.sleep(POLL_EVERY_S)
+    await trio.sleep(POLL_INTERVAL_S)
     leader.delay_s = 60
     began_at = trio.current_time()
     assert await cache.poll_changes() is first_response
-    assert trio.current_time() - began_at <= POLL_S_MAX
+    assert trio.current_time() - began_at <= POLL_TIMEOUT_S
 
 
 @pytest.mark.parametrize("failure", ["refuses", "none", "nonsense"])
@@ -161,7 +161,7 @@ async def test_last_leader_response_is_kept_during_a_short_interruption(
     leader, operations, clock = Leader(), follower(), FakeClock()
     cache = LeaderCache(leader, operations, clock)
     first_response = await cache.poll_changes()
-    await trio.sleep(2 * POLL_EVERY_S)
+    await trio.sleep(2 * POLL_INTERVAL_S)
     if failure == "none":
         operations.members = replace(FOLLOWER, role="candidate", leader=None)
     elif failure == "refuses":
@@ -196,7 +196,7 @@ async def test_outdated_leader_response_is_not_presented_as_current(
     assert await summary() == (False, "unknown", 0, 0)
     assert ids(await handlers._leader_cache.poll_changes()) == ["done"]
     operations.members, leader.is_unreachable, leader.delay_s = FOLLOWER, False, 0
-    await trio.sleep(POLL_EVERY_S)
+    await trio.sleep(POLL_INTERVAL_S)
     assert await summary() == (True, "answered", 1, 1)
 
 

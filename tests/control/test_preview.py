@@ -19,7 +19,7 @@ from dnslb.model.views.status import Status, StatusAlert
 from tests.control.previews import preview
 from tests.doubles.operations import NOW, NOW_WALL, change, ep, lb, make_status
 
-GOLDEN = Path(__file__).with_name("golden") / "previews.txt"
+GOLDEN_FILE = Path(__file__).with_name("golden") / "previews.txt"
 
 
 def endpoint_at(site: str, octet: int, state: Any = "up", priority: int = 0, **kwargs: Any) -> Any:
@@ -119,8 +119,8 @@ def lines(commands: list[dict[str, Any]]) -> Iterator[str]:
 def test_command_previews_match_golden_file() -> None:
     output = "\n\n".join("\n".join(lines(commands)) for commands in COMMANDS) + "\n"
     if os.environ.get("DNSLB_GOLDEN") == "write":
-        GOLDEN.write_text(output)
-    assert output == GOLDEN.read_text()
+        GOLDEN_FILE.write_text(output)
+    assert output == GOLDEN_FILE.read_text()
 
 
 def test_address_is_healthy_only_if_all_its_monitors_are_up() -> None:

@@ -61,7 +61,7 @@ class DaemonListeners:
 
 
 @asynccontextmanager
-async def serving(path: Path) -> AsyncIterator[DaemonListeners]:
+async def running_listeners(path: Path) -> AsyncIterator[DaemonListeners]:
     daemon = DaemonListeners(path)
     socket, listeners = await open_unix(path), await open_tcp(0)
     daemon.port = bound_port(listeners[0])
@@ -78,20 +78,20 @@ def get(path: str) -> bytes:
     return f"GET {path} HTTP/1.0\r\nHost: x\r\n\r\n".encode()
 
 
-def post(path: str, body: bytes) -> bytes:
+def post_request(path: str, body: bytes) -> bytes:
     head = f"POST {path} HTTP/1.0\r\nHost: x\r\nContent-Length: {len(body)}\r\n\r\n"
     return head.encode() + body
 
 
 async def test_shared_port_serves_control_api(tmp_path: Path) -> None:
-    async with serving(tmp_path / "s") as daemon:
+    async with running_listeners(tmp_path / "s") as daemon:
         head, _, body = (await daemon.request(get("/v1/status"))).partition(b"\r\n\r\n")
         assert b"dnslb-version: " in head.lower()
         assert b'"instance_id":"here"' in body
         assert b" 404 " in await daemon.request(get("/v1/nothing"))
-        head, _, body = (await daemon.request(post("/v1/commands", b'{"kind":"sync"}'))).partition(
-            b"\r\n\r\n"
-        )
+        head, _, body = (
+            await daemon.request(post_request("/v1/commands", b'{"kind":"sync"}'))
+        ).partition(b"\r\n\r\n")
         assert b" 403 " in head
         assert b"dnslb-time: " in head.lower()
         assert b'"kind":"control-socket","socket":"' in body
@@ -102,8 +102,8 @@ async def test_shared_port_serves_control_api(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "data",
     [
-        post("/v1/raft", b"[" * 10_000),
-        post("/v1/raft", b'{"command":"leader","arguments":7}'),
+        post_request("/v1/raft", b"[" * 10_000),
+        post_request("/v1/raft", b'{"command":"leader","arguments":7}'),
         b"POST /v1/raft HTTP/1.1\r\nHost: x\r\nContent-Length: 999999999\r\n\r\n",
         b"POST /v1/commands HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n",
         b"G\xff\xff / HTTP/1.1\r\n\r\n",
@@ -114,7 +114,7 @@ async def test_shared_port_serves_control_api(tmp_path: Path) -> None:
     ],
 )
 async def test_malformed_data_closes_only_its_own_connection(tmp_path: Path, data: bytes) -> None:
-    async with serving(tmp_path / "s") as daemon:
+    async with running_listeners(tmp_path / "s") as daemon:
         try:
             response = await daemon.request(data)
         except trio.BrokenResourceError:
@@ -127,7 +127,7 @@ async def test_malformed_data_closes_only_its_own_connection(tmp_path: Path, dat
 
 async def test_remote_watchers_cannot_exhaust_local_watch_slots(tmp_path: Path) -> None:
     assert REMOTE_LIMITS.connections_max < WATCHERS_MAX
-    async with serving(tmp_path / "s") as daemon:
+    async with running_listeners(tmp_path / "s") as daemon:
         streams = []
         for _ in range(REMOTE_LIMITS.connections_per_peer_max):
             streams.append(await daemon.connect())

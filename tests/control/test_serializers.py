@@ -196,7 +196,7 @@ def test_agent_that_is_not_reporting_votes_unknown_with_reason() -> None:
         "a3": {"vote": "up", "age_seconds": 2.0, "message": ""},
     }
     view = status.loadbalancers["www.example.org"].endpoints[0]
-    assert VoteLookup(status, NOW).letters(view) == "??u"
+    assert VoteLookup(status, NOW).vote_letters(view) == "??u"
     ignored_agent = replace(
         stale_agent, is_disregarded=True, sentence="a1 sees none of its anchors"
     )
@@ -219,7 +219,7 @@ def test_votes_for_older_monitor_list_are_matched_by_monitor() -> None:
     assert first_endpoint["votes"]["a1"]["message"] == "not checked yet"  # type: ignore[index]
     assert second_endpoint["votes"]["a1"]["vote"] == "down"  # type: ignore[index]
     views_ = status.loadbalancers["www.example.org"].endpoints
-    assert [VoteLookup(status, NOW).letters(view) for view in views_] == ["?uu", "ddd"]
+    assert [VoteLookup(status, NOW).vote_letters(view) for view in views_] == ["?uu", "ddd"]
 
 
 def test_changes_match_api_schema() -> None:

@@ -11,18 +11,18 @@ from pathlib import Path
 import trio
 
 from dnslb.net.http.server_connection import RejectionReason
-from tests.control.server_harness import STATUS, get, serving
+from tests.control.server_harness import STATUS, get, running_server
 from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
 
 
-def post(path: str, body: bytes) -> bytes:
+def post_request(path: str, body: bytes) -> bytes:
     head = f"POST {path} HTTP/1.0\r\nHost: x\r\nContent-Length: {len(body)}\r\n\r\n"
     return head.encode() + body
 
 
 async def test_both_http_versions_are_served(tmp_path: Path) -> None:
-    async with serving(tmp_path / "s") as control:
+    async with running_server(tmp_path / "s") as control:
         for version in ("1.0", "1.1"):
             head, _, body = (await control.request(get("/v1/status", version))).partition(
                 b"\r\n\r\n"
@@ -36,7 +36,7 @@ async def test_both_http_versions_are_served(tmp_path: Path) -> None:
 
 async def test_curl_works(tmp_path: Path) -> None:
     curl = require_program("curl")
-    async with serving(tmp_path / "s") as control:
+    async with running_server(tmp_path / "s") as control:
         command = [
             curl,
             "-sS",
@@ -53,19 +53,19 @@ async def test_curl_works(tmp_path: Path) -> None:
 
 
 async def test_command_author_comes_from_socket_peer_credentials(tmp_path: Path) -> None:
-    async with serving(tmp_path / "s") as control:
-        response = await control.request(post("/v1/commands", b'{"kind":"sync"}'))
+    async with running_server(tmp_path / "s") as control:
+        response = await control.request(post_request("/v1/commands", b'{"kind":"sync"}'))
         assert response.endswith(b'{"ok":true,"sentences":["done"]}\n')
         assert control.operations.commands[0][0].by == pwd.getpwuid(os.getuid()).pw_name
 
 
 async def test_malformed_requests_are_rejected_and_server_keeps_serving(tmp_path: Path) -> None:
-    async with serving(tmp_path / "s") as control:
+    async with running_server(tmp_path / "s") as control:
         oversized_request = (
             b"POST /v1/commands HTTP/1.1\r\nHost: x\r\nContent-Length: 999999999\r\n\r\n"
         )
         assert b" 413 " in await control.request(oversized_request)
-        assert b" 400 " in await control.request(post("/v1/commands", b"[" * 10_000))
+        assert b" 400 " in await control.request(post_request("/v1/commands", b"[" * 10_000))
         assert b" 400 " in await control.request(b"\x00\xff garbage\r\n\r\n")
         assert b" 431 " in await control.request(b"GET /" + b"a" * 100_000)
         assert b" 200 " in await control.request(get("/v1/status"))
@@ -74,7 +74,7 @@ async def test_malformed_requests_are_rejected_and_server_keeps_serving(tmp_path
 
 
 async def test_stalled_watcher_does_not_block_other_clients(tmp_path: Path) -> None:
-    async with serving(tmp_path / "s") as control:
+    async with running_server(tmp_path / "s") as control:
         stalled_stream = await trio.open_unix_socket(control.path)
         await stalled_stream.send_all(get("/v1/watch", "1.1"))
         with trio.fail_after(WAIT_TIMEOUT_S):
@@ -85,7 +85,7 @@ async def test_stalled_watcher_does_not_block_other_clients(tmp_path: Path) -> N
 
 
 async def test_shutdown_ends_streams_and_unlinks_socket(tmp_path: Path) -> None:
-    async with serving(tmp_path / "s") as control:
+    async with running_server(tmp_path / "s") as control:
         async with await trio.open_unix_socket(control.path) as stream:
             await stream.send_all(get("/v1/watch", "1.1"))
             stream_data = bytes(await stream.receive_some())
@@ -99,7 +99,7 @@ async def test_shutdown_ends_streams_and_unlinks_socket(tmp_path: Path) -> None:
 
 
 async def test_a_client_that_leaves_frees_its_stream(tmp_path: Path) -> None:
-    async with serving(tmp_path / "s") as control:
+    async with running_server(tmp_path / "s") as control:
         for _ in range(100):  # more than may watch at once
             async with await trio.open_unix_socket(control.path) as stream:
                 await stream.send_all(get("/v1/watch", "1.1"))

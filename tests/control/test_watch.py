@@ -65,7 +65,7 @@ def returning(rows: tuple[EndpointView, ...]) -> Callable[[], tuple[EndpointView
 
 
 @st.composite
-def successors(draw: st.DrawFn) -> Status:
+def next_statuses(draw: st.DrawFn) -> Status:
     """Any status of the same configuration: views are new objects only where they differ."""
     size = len(BASE_STATUS.monitors)
     votes = {
@@ -98,7 +98,7 @@ def delta_message(old: WatchState, new: WatchState, index: EndpointIndex) -> Any
     return json.loads(b"".join(delta.chunks(1)).partition(b"data: ")[2])
 
 
-@given(st.lists(successors(), max_size=4))
+@given(st.lists(next_statuses(), max_size=4))
 def test_applying_deltas_gives_the_newest_status(statuses: list[Status]) -> None:
     index, client_state = EndpointIndex(), ClientState()
     old_state = watch_state(BASE_STATUS)
@@ -180,13 +180,13 @@ async def test_stream_sends_snapshot_then_heartbeats(autojump_clock: trio.abc.Cl
     streams = watchers(operations)
     async with aclosing(streams.stream(trio.Event())) as stream:
         reader = EventReader(stream)
-        assert await reader.next() == "snapshot"
+        assert await reader.next_event() == "snapshot"
         assert streams.count == 1
         assert reader.client_state.lbs == expected_lbs(BASE_STATUS)
         assert reader.client_state.events == [1, 2]
         began_at = trio.current_time()
         for _ in range(3):
-            assert await reader.next() == "delta"
+            assert await reader.next_event() == "delta"
         assert trio.current_time() - began_at == pytest.approx(3 * HEARTBEAT_S)
         assert reader.client_state.lbs == expected_lbs(BASE_STATUS)
     assert streams.count == 0
@@ -198,11 +198,11 @@ async def test_changes_are_sent_immediately_but_rate_limited(
     operations = FakeOperations(BASE_STATUS)
     async with aclosing(watchers(operations).stream(trio.Event())) as stream:
         reader = EventReader(stream)
-        await reader.next()
+        await reader.next_event()
         began_at = trio.current_time()
         for index in range(1, 4):
             operations.set_status(replace(BASE_STATUS, changes=(change(f"c{index}"),)))
-            await reader.next()
+            await reader.next_event()
             assert reader.client_state.other_fields["changes"][0]["id"] == f"c{index}"
         assert trio.current_time() - began_at == pytest.approx(3 * SEND_INTERVAL_S)
 
@@ -211,10 +211,10 @@ async def test_new_events_arrive_with_next_heartbeat(autojump_clock: trio.abc.Cl
     operations = FakeOperations(BASE_STATUS, entries=(entry(),))
     async with aclosing(watchers(operations).stream(trio.Event())) as stream:
         reader = EventReader(stream)
-        await reader.next()
+        await reader.next_event()
         operations.append_log(entry("second"))
         operations.append_log(entry("third"))
-        await reader.next()
+        await reader.next_event()
         assert reader.client_state.events == [1, 2, 3]
 
 
@@ -224,11 +224,11 @@ async def test_a_slow_reader_gets_the_newest_in_a_fresh_snapshot(
     operations = FakeOperations(BASE_STATUS)
     async with aclosing(watchers(operations).stream(trio.Event())) as stream:
         reader = EventReader(stream)
-        await reader.next()
+        await reader.next_event()
         for index in range(1, 50):
             operations.set_status(replace(BASE_STATUS, changes=(change(f"c{index}"),)))
             await trio.sleep(CLIENT_LAG_S_MAX / 10)
-        assert await reader.next() == "snapshot"
+        assert await reader.next_event() == "snapshot"
         assert reader.client_state.other_fields["changes"][0]["id"] == "c49"
         assert reader.client_state.seq == 2
 
@@ -238,10 +238,10 @@ async def test_a_stream_ends_when_the_server_closes(autojump_clock: trio.abc.Clo
     streams = watchers(FakeOperations(BASE_STATUS))
     async with aclosing(streams.stream(closing)) as stream:
         reader = EventReader(stream)
-        await reader.next()
+        await reader.next_event()
         closing.set()
         with pytest.raises(StopAsyncIteration):
-            await reader.next()
+            await reader.next_event()
 
 
 async def test_a_stream_that_waits_ends_within_a_heartbeat(
@@ -251,14 +251,14 @@ async def test_a_stream_that_waits_ends_within_a_heartbeat(
     streams = watchers(FakeOperations(BASE_STATUS))
     async with aclosing(streams.stream(closing)) as stream:
         reader = EventReader(stream)
-        await reader.next()
+        await reader.next_event()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(reader.next)
+            nursery.start_soon(reader.next_event)
             await trio.sleep(SEND_INTERVAL_S * 2)
             closing.set()
             began_at = trio.current_time()
         with pytest.raises(StopAsyncIteration):
-            await reader.next()
+            await reader.next_event()
         assert trio.current_time() - began_at <= HEARTBEAT_S
     assert streams.count == 0
 
@@ -269,12 +269,12 @@ async def test_reload_sends_snapshot_and_deltas_resume(
     operations = FakeOperations(BASE_STATUS)
     async with aclosing(watchers(operations).stream(trio.Event())) as stream:
         reader = EventReader(stream)
-        await reader.next()
+        await reader.next_event()
         reloaded_status = make_status(lb("new", ep("tcp://10.1.1.1:80"), ep("tcp://10.1.1.2:80")))
         operations.set_status(reloaded_status)
-        assert await reader.next() == "snapshot"
+        assert await reader.next_event() == "snapshot"
         operations.set_status(with_votes(reloaded_status, {"a2": bytes([DOWN, UP])}))
-        assert await reader.next() == "delta"
+        assert await reader.next_event() == "delta"
         assert [row[6] for row in reader.client_state.lbs["new"]["rows"]] == ["udu", "uuu"]
 
 
@@ -291,7 +291,7 @@ async def test_age_only_updates_are_sent_with_heartbeat(autojump_clock: trio.abc
     operations = AgeingOperations(BASE_STATUS)
     async with aclosing(watchers(operations).stream(trio.Event())) as stream:
         reader = EventReader(stream)
-        await reader.next()
+        await reader.next_event()
         began_at, contact_ages = trio.current_time(), []
         async with trio.open_nursery() as nursery:
 
@@ -304,7 +304,7 @@ async def test_age_only_updates_are_sent_with_heartbeat(autojump_clock: trio.abc
 
             nursery.start_soon(churn_status)
             for _ in range(3):
-                await reader.next()
+                await reader.next_event()
                 contact_ages.append(
                     reader.client_state.other_fields["members"][1]["last_contact_seconds"]
                 )

@@ -79,7 +79,7 @@ class EventReader:
         self.stream = stream
         self.client_state = ClientState()
 
-    async def next(self) -> str:
+    async def next_event(self) -> str:
         event = b""
         while not event.endswith(b"\n\n"):
             event += await anext(self.stream)

@@ -45,7 +45,7 @@ class RaftListenerHarness:
         self.operations = FakeOperations(make_status())
         self.counters = Counters()
         self.listener = RaftListener(raft, "fra-1", Path("/run/dnslb/here.sock"), self.counters)
-        self.proofs: list[tuple[str | None, ...]] = []
+        self.peer_identities: list[tuple[str | None, ...]] = []
         self.handlers = ControlHandlers(
             self.operations, self.operations, INSTANCE_INFO, FakeClock()
         )
@@ -55,14 +55,14 @@ class RaftListenerHarness:
         return f"127.0.0.1:{self.listener.port}"
 
     async def accept(self, stream: trio.abc.Stream, prefix: bytes) -> None:
-        self.proofs.append(
+        self.peer_identities.append(
             tuple(self.listener.tls.verify_peer(stream, name) for name in ("fra-1", "fra-2"))
         )
         await stream.send_all(prefix + bytes(await stream.receive_some()))
 
 
 @asynccontextmanager
-async def serving(raft: RaftConfig) -> AsyncIterator[RaftListenerHarness]:
+async def running_listener(raft: RaftConfig) -> AsyncIterator[RaftListenerHarness]:
     raft_port = RaftListenerHarness(raft)
     await raft_port.listener.open()
     async with trio.open_nursery() as nursery:
@@ -73,7 +73,7 @@ async def serving(raft: RaftConfig) -> AsyncIterator[RaftListenerHarness]:
     assert raft_port.counters.faults == 0
 
 
-async def tcp(address: str) -> trio.abc.Stream:
+async def connect_tcp(address: str) -> trio.abc.Stream:
     host, _, port = address.rpartition(":")
     return await trio.open_tcp_stream(host, int(port))
 
@@ -81,7 +81,7 @@ async def tcp(address: str) -> trio.abc.Stream:
 async def dial(address: str, tls: TlsPaths) -> trio.abc.Stream:
     """Connect with this certificate, whether or not it is a member's."""
     context = client_context(TlsFiles(tls.ca, tls.crt, tls.key))
-    stream = trio.SSLStream(await tcp(address), context, server_hostname="127.0.0.1")
+    stream = trio.SSLStream(await connect_tcp(address), context, server_hostname="127.0.0.1")
     await stream.do_handshake()
     return stream
 

@@ -32,7 +32,7 @@ def report(agent: str, at_mono: float, age_s: float = 0.0) -> Report:
     return Report(agent, MonitorList(), b"", at_mono, 0.0, age_s=age_s)
 
 
-def no_status() -> Status:
+def empty_status() -> Status:
     controller = Controller()
     controller.step(SettingsChanged(Settings()), Now(0, 0, 0))
     assert controller.status is not None

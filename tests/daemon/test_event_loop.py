@@ -40,7 +40,7 @@ class Zones:
         await trio.sleep_forever()
 
 
-class Decider:
+class CommittingController:
     """The first event leads to a commit."""
 
     def __init__(self, store: Store) -> None:
@@ -74,7 +74,7 @@ def make_loop(decider: Any, mailbox: Mailbox, store: Any = None) -> Reconciler:
 
 async def test_a_commit_does_not_wait_for_the_next_step() -> None:
     store, mailbox = Store(), Mailbox()
-    decider = Decider(store)
+    decider = CommittingController(store)
     mailbox.put_nowait(DeadlineReached())
     mailbox.put_nowait(DeadlineReached())
     async with trio.open_nursery() as nursery:

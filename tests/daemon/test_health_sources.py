@@ -20,7 +20,7 @@ from dnslb.model.operator_commands import OperatorState, Override
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.clock import Clock
-from dnslb.ports import Deliver
+from dnslb.ports import DeliverReport
 from tests.config.loading import Loader
 
 ONE_AGENT = Settings(agents=("m2",))
@@ -29,26 +29,26 @@ OTHER_AGENTS = replace(ONE_AGENT, agents=("m1", "m3"))
 
 
 class Prober:
-    """A fake prober. ``turns`` is this agent's index and the number of agents."""
+    """A fake prober. ``stagger_calls`` is this agent's index and the number of agents."""
 
     def __init__(self, *_: object) -> None:
-        self.turns: list[tuple[int, int]] = []
+        self.stagger_calls: list[tuple[int, int]] = []
         self.is_running = False
-        self.rechecked: list[str] = []
+        self.rechecked_hosts: list[str] = []
         self.expiring_client_certificates: dict[str, float] = {}
-        self.deliver: Deliver | None = None
+        self.deliver: DeliverReport | None = None
 
     def recheck(self, monitors: Iterable[Monitor]) -> None:
-        self.rechecked += [monitor.host for monitor in monitors]
+        self.rechecked_hosts += [monitor.host for monitor in monitors]
 
     def recheck_if_up(self, monitors: Iterable[Monitor]) -> None: ...
 
     def set_report_max_age(self, age_s_max: float) -> None: ...
 
     def stagger(self, number: int, count: int) -> None:
-        self.turns.append((number, count))
+        self.stagger_calls.append((number, count))
 
-    async def run(self, deliver: Deliver, *_: object) -> None:
+    async def run(self, deliver: DeliverReport, *_: object) -> None:
         self.deliver = deliver
         self.is_running = True
         try:
@@ -91,11 +91,11 @@ async def test_endpoint_is_rechecked_when_its_override_ends(
     async with trio.open_nursery() as nursery:
         await nursery.start(sources.run)
         sources.recheck_ended_overrides(operator_state(), operator_state(one, site, own))
-        assert prober.rechecked == []
+        assert prober.rechecked_hosts == []
         sources.recheck_ended_overrides(operator_state(one, site, own), operator_state(site, own))
-        assert prober.rechecked == ["192.0.2.2"]
+        assert prober.rechecked_hosts == ["192.0.2.2"]
         sources.recheck_ended_overrides(operator_state(site, own), operator_state(own))
-        assert prober.rechecked == ["192.0.2.2", "192.0.2.1"], "another order is still on 3"
+        assert prober.rechecked_hosts == ["192.0.2.2", "192.0.2.1"], "another order is still on 3"
         sources.stop()
 
 
@@ -119,7 +119,7 @@ async def test_failure_rechecks_the_withdrawn_addresses_of_the_same_name(
             reasons = {i: Reason("refused") for i, vote in enumerate(votes) if vote == DOWN}
             await prober.deliver(Report("m2", settings.monitors, bytes(votes), 0, 0, reasons))
         sources.stop()
-    assert prober.rechecked == ["192.0.2.2"]
+    assert prober.rechecked_hosts == ["192.0.2.2"]
 
 
 async def test_built_in_prober_runs_only_while_instance_is_an_agent(
@@ -139,7 +139,9 @@ async def test_built_in_prober_runs_only_while_instance_is_an_agent(
         await nursery.start(sources.run)
         sources.reconfigure(THREE_AGENTS)
         await trio.testing.wait_all_tasks_blocked()
-        assert [(one.is_running, one.turns) for one in probers] == [(True, [(0, 1), (1, 3)])]
+        assert [(one.is_running, one.stagger_calls) for one in probers] == [
+            (True, [(0, 1), (1, 3)])
+        ]
         sources.reconfigure(OTHER_AGENTS)
         await trio.testing.wait_all_tasks_blocked()
         assert [one.is_running for one in probers] == [False]

@@ -14,10 +14,17 @@ from dnslb.cli.certificates.ca import create_ca
 from dnslb.net.clock import wall_s
 from dnslb.net.listeners import PeerIdentity
 from dnslb.net.shared_port import SharedPort
-from tests.daemon.raft_listener_harness import config, dial, paths, send_request, serving, tcp
+from tests.daemon.raft_listener_harness import (
+    config,
+    connect_tcp,
+    dial,
+    paths,
+    running_listener,
+    send_request,
+)
 
 # The HTTP/2 connection preface (RFC 9113 3.4), followed by an empty SETTINGS frame.
-PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + b"\0\0\0\4\0\0\0\0\0"
+HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + b"\0\0\0\4\0\0\0\0\0"
 
 
 def warnings(caplog: pytest.LogCaptureFixture) -> list[str]:
@@ -32,14 +39,14 @@ async def test_reconnecting_grpc_client_gets_one_warning_that_names_our_raftadmi
 ) -> None:
     create_ca(tmp_path, 30, wall_s())
     tls = paths(tmp_path, "fra-1")
-    async with serving(config(tls if port_has_tls else None)) as raft_port:
+    async with running_listener(config(tls if port_has_tls else None)) as raft_port:
         for _ in range(3):
             stream = await (
-                dial(raft_port.address, tls) if client_has_tls else tcp(raft_port.address)
+                dial(raft_port.address, tls) if client_has_tls else connect_tcp(raft_port.address)
             )
             # Closing a socket with unread data resets the connection.
             with contextlib.suppress(trio.BrokenResourceError):
-                await send_request(stream, PREFACE)
+                await send_request(stream, HTTP2_PREFACE)
     [warning] = warnings(caplog)
     assert warning.startswith("a connection to the Raft port from ")
     assert "127.0.0.1:" in warning

@@ -27,16 +27,16 @@ from tests.daemon.raft_listener_harness import (
     GET,
     RaftListenerHarness,
     config,
+    connect_tcp,
     dial,
     paths,
+    running_listener,
     send_request,
-    serving,
-    tcp,
 )
 from tests.doubles.operations import make_status
 
 MAGIC = b"\x00dnslb\x00\x01"
-SYNC = b'POST /v1/commands HTTP/1.0\r\nHost: x\r\nContent-Length: 15\r\n\r\n{"kind":"sync"}'
+SYNC_REQUEST = b'POST /v1/commands HTTP/1.0\r\nHost: x\r\nContent-Length: 15\r\n\r\n{"kind":"sync"}'
 
 
 @pytest.fixture(scope="module")
@@ -51,10 +51,10 @@ def make_listener(raft: RaftConfig, name: str = "fra-1") -> RaftListener:
 
 
 async def test_members_authenticate_each_other_by_certificate(pki: Path) -> None:
-    async with serving(config(paths(pki, "fra-1"))) as raft_port:
+    async with running_listener(config(paths(pki, "fra-1"))) as raft_port:
         other = make_listener(config(paths(pki, "fra-2")), "fra-2")
         await other.open()
-        stream = await other.tls.with_tls(tcp)(raft_port.address)
+        stream = await other.tls.with_tls(connect_tcp)(raft_port.address)
         await stream.send_all(MAGIC)
         assert await stream.receive_some() == MAGIC
         assert other.tls.verify_peer(stream, "fra-1") is None
@@ -63,11 +63,13 @@ async def test_members_authenticate_each_other_by_certificate(pki: Path) -> None
         )
         await trio.aclose_forcefully(stream)
         await other.aclose()
-    assert raft_port.proofs == [("the certificate is for member 'fra-2', not for 'fra-1'", None)]
+    assert raft_port.peer_identities == [
+        ("the certificate is for member 'fra-2', not for 'fra-1'", None)
+    ]
 
 
 async def test_certificate_without_member_role_is_not_accepted_as_member(pki: Path) -> None:
-    async with serving(config(paths(pki, "fra-1"))) as raft_port:
+    async with running_listener(config(paths(pki, "fra-1"))) as raft_port:
         others: tuple[Role, ...] = ("operator", "viewer", "agent")
         for role in others:
             stream = await dial(raft_port.address, paths(pki, role, role))
@@ -76,14 +78,14 @@ async def test_certificate_without_member_role_is_not_accepted_as_member(pki: Pa
             await trio.aclose_forcefully(stream)
             assert all(
                 reason and f"has role {role}, but the role member is" in reason
-                for reason in raft_port.proofs[-1]
+                for reason in raft_port.peer_identities[-1]
             )
     plain, _ = trio.testing.memory_stream_pair()
     assert raft_port.listener.tls.verify_peer(plain, "fra-1") == "the connection does not use TLS"
 
 
 async def test_api_access_follows_certificate_role(pki: Path) -> None:
-    async with serving(config(paths(pki, "fra-1"))) as raft_port:
+    async with running_listener(config(paths(pki, "fra-1"))) as raft_port:
         cases: list[tuple[Role, bytes, bytes]] = [
             ("operator", b" 200 ", b" 200 "),
             ("viewer", b" 200 ", b" 403 "),
@@ -92,7 +94,7 @@ async def test_api_access_follows_certificate_role(pki: Path) -> None:
         ]
         for role, read_status, write_status in cases:
             tls_paths = paths(pki, role, role)
-            for data, expected in ((GET, read_status), (SYNC, write_status)):
+            for data, expected in ((GET, read_status), (SYNC_REQUEST, write_status)):
                 response = await send_request(await dial(raft_port.address, tls_paths), data)
                 assert expected in response.partition(b"\r\n")[0]
     assert [command.by for command, _ in raft_port.operations.commands] == ["operator"]
@@ -103,7 +105,7 @@ async def test_certificate_from_unknown_ca_is_rejected_and_logged_once(
 ) -> None:
     create_ca(tmp_path, 30, wall_s())
     foreign = paths(tmp_path, "fra-2", ca=pki / "ca.crt")
-    async with serving(config(paths(pki, "fra-1"))) as raft_port:
+    async with running_listener(config(paths(pki, "fra-1"))) as raft_port:
         for _ in range(3):
             stream = await dial(raft_port.address, foreign)
             with pytest.raises(trio.BrokenResourceError) as raised:
@@ -126,44 +128,44 @@ async def test_renewed_certificate_is_used_for_new_connections(
     create_ca(tmp_path, 30, wall_s())
     tls = paths(tmp_path, "fra-1")
     assert tls.crt is not None
-    async with serving(config(tls)) as raft_port:
+    async with running_listener(config(tls)) as raft_port:
         tls.crt.write_text("half a f")
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(knock, raft_port)
+            nursery.start_soon(try_connect, raft_port)
         assert "not a PEM file" in str(raft_port.listener.tls.server.problem)
         assert caplog.records == [], "the alert is logged instead"
         tls.crt.unlink()
         os.unlink(str(tls.key))
         paths(tmp_path, "fra-1")
-        await knock(raft_port)
+        await try_connect(raft_port)
         assert raft_port.listener.tls.server.problem is None
 
 
-async def knock(raft_port: RaftListenerHarness) -> None:
-    stream = await raft_port.listener.tls.with_tls(tcp)(raft_port.address)
+async def try_connect(raft_port: RaftListenerHarness) -> None:
+    stream = await raft_port.listener.tls.with_tls(connect_tcp)(raft_port.address)
     assert b" 200 " in await send_request(stream, GET)
 
 
 async def test_without_tls_api_is_local_and_read_only(caplog: pytest.LogCaptureFixture) -> None:
-    async with serving(config()) as raft_port:
-        stream = await raft_port.listener.tls.with_tls(tcp)(raft_port.address)
+    async with running_listener(config()) as raft_port:
+        stream = await raft_port.listener.tls.with_tls(connect_tcp)(raft_port.address)
         await stream.send_all(MAGIC)
         assert await stream.receive_some() == MAGIC
         await stream.aclose()
-        assert b" 200 " in await send_request(await tcp(raft_port.address), GET)
-        response = await send_request(await tcp(raft_port.address), SYNC)
+        assert b" 200 " in await send_request(await connect_tcp(raft_port.address), GET)
+        response = await send_request(await connect_tcp(raft_port.address), SYNC_REQUEST)
         assert b'"kind":"control-socket","socket":"/run/dnslb/here.sock"' in response
         remote_request = ServerRequest("GET", "/v1/status", peer=PeerIdentity(("192.0.2.1", 1)))
         assert (
             await raft_port.handlers(remote_request, permission=raft_port.listener.access_policy)
         ).status == 403
-    assert raft_port.proofs == [(None, None)]
+    assert raft_port.peer_identities == [(None, None)]
     assert raft_port.operations.commands == []
     assert caplog.records == []
 
 
 async def test_insecure_mode_logs_warning(caplog: pytest.LogCaptureFixture) -> None:
-    async with serving(config(insecure=True)):
+    async with running_listener(config(insecure=True)):
         pass
     assert "--raft-insecure: anyone who can reach 127.0.0.1:0 can impersonate" in caplog.text
 
@@ -231,7 +233,7 @@ async def test_replacement_certificate_of_another_member_is_not_loaded(
     tls = paths(tmp_path, "fra-1")
     wrong = paths(tmp_path, "fra-2")
     alerts = ActiveAlerts(wall_s, lambda: None)
-    async with serving(config(tls)) as raft_port:
+    async with running_listener(config(tls)) as raft_port:
         for ours, theirs in ((tls.crt, wrong.crt), (tls.key, wrong.key)):
             assert ours is not None
             assert theirs is not None
@@ -241,11 +243,11 @@ async def test_replacement_certificate_of_another_member_is_not_loaded(
         assert (alert.severity, alert.kind) == ("warning", "certificate-not-in-force")
         assert "the certificate is for member 'fra-2', not for 'fra-1'" in alert.sentence
         # As a client, too, it goes on with the old one.
-        stream = await raft_port.listener.tls.with_tls(tcp)(raft_port.address)
+        stream = await raft_port.listener.tls.with_tls(connect_tcp)(raft_port.address)
         await stream.send_all(MAGIC)
         assert await stream.receive_some() == MAGIC
         await trio.aclose_forcefully(stream)
-        assert raft_port.proofs[-1][0] is None
+        assert raft_port.peer_identities[-1][0] is None
 
 
 DAY_S = 86_400.0
@@ -258,7 +260,7 @@ async def test_expiring_certificate_raises_alert_in_advance(pki: Path, tmp_path:
     CertificateAuthority(tmp_path, now).issue_to_files(
         CertificateRequest("fra-1", "member", ("127.0.0.1",), 200)
     )
-    async with serving(config(paths(tmp_path, "fra-1"))) as raft_port:
+    async with running_listener(config(paths(tmp_path, "fra-1"))) as raft_port:
         for days, severity, message in (
             (0, "", ""),
             (169, "", ""),
@@ -286,7 +288,7 @@ async def test_short_lived_certificate_alerts_only_close_to_expiry(
         CertificateRequest("fra-1", "member", ("127.0.0.1",), 10)
     )
     alerts = ActiveAlerts(wall_s, lambda: None)
-    async with serving(config(paths(tmp_path, "fra-1"))) as raft_port:
+    async with running_listener(config(paths(tmp_path, "fra-1"))) as raft_port:
         raft_port.listener.tls.check_certificate(alerts, now + days * DAY_S)
         assert bool(alerts.merge_into(make_status()).attention) is has_alert
 
@@ -297,7 +299,7 @@ async def test_expired_certificate_raises_alert_but_allows_startup(tmp_path: Pat
     CertificateAuthority(tmp_path, issued_wall).issue_to_files(
         CertificateRequest("fra-1", "member", ("127.0.0.1",), 10)
     )
-    async with serving(config(paths(tmp_path, "fra-1"))) as raft_port:
+    async with running_listener(config(paths(tmp_path, "fra-1"))) as raft_port:
         alerts = ActiveAlerts(wall_s, lambda: None)
         raft_port.listener.tls.check_certificate(alerts, wall_s())
         assert [alert.severity for alert in alerts.merge_into(make_status()).attention] == [
@@ -306,7 +308,7 @@ async def test_expired_certificate_raises_alert_but_allows_startup(tmp_path: Pat
 
 
 async def test_no_certificate_alerts_without_tls() -> None:
-    async with serving(config()) as raft_port:
+    async with running_listener(config()) as raft_port:
         alerts = ActiveAlerts(wall_s, lambda: None)
         raft_port.listener.tls.check_certificate(alerts, wall_s())
         assert alerts.merge_into(make_status()).attention == make_status().attention

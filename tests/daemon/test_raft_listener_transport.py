@@ -54,7 +54,7 @@ class Member(RaftListenerHarness):
 
 
 @asynccontextmanager
-async def running(*members: Member) -> AsyncIterator[None]:
+async def running_members(*members: Member) -> AsyncIterator[None]:
     async with trio.open_nursery() as nursery:
         for member in members:
             await member.listener.open()
@@ -79,7 +79,7 @@ def pki(tmp_path_factory: pytest.TempPathFactory) -> Path:
 async def test_raft_traffic_and_control_api_share_one_port(pki: Path, secured: bool) -> None:
     one = Member("fra-1", paths(pki, "fra-1") if secured else None)
     two = Member("fra-2", paths(pki, "fra-2") if secured else None)
-    async with running(one, two):
+    async with running_members(one, two):
         two.transport.set_peers({"fra-1": one.address})
         await one.wait_for_event(("connected", "fra-2"))
         await two.wait_for_event(("connected", "fra-1"))
@@ -96,7 +96,7 @@ async def test_raft_traffic_and_control_api_share_one_port(pki: Path, secured: b
 async def test_member_cannot_impersonate_another(pki: Path) -> None:
     one = Member("fra-1", paths(pki, "fra-1"))
     impostor = Member("fra-2", paths(pki, "fra-2"), claimed_name="fra-3")
-    async with running(one, impostor):
+    async with running_members(one, impostor):
         with pytest.raises(CommandRefused, match="is for member 'fra-2', not for 'fra-3'"):
             await impostor.transport.probe("fra-1", one.address)
         # Nor is a peer trusted that responds at another member's address.
@@ -116,7 +116,7 @@ async def test_flood_with_another_certificate_does_not_evict_member(
     monkeypatch.setattr(transport, "GREETING_TIMEOUT_S", WAIT_TIMEOUT_S)
     one = Member("fra-1", paths(pki, "fra-1"))
     greeting = MAGIC + greeting_frame(Hello("fra-2", "fra-1", "c1", "ab", 1))
-    async with running(one):
+    async with running_members(one):
         slow = await dial(one.address, paths(pki, "fra-2"))
         await slow.send_all(greeting[:-1])
         flood = []
@@ -136,7 +136,7 @@ async def test_dialing_member_gets_reason_for_tls_rejection(pki: Path, tmp_path:
     one = Member("fra-1", paths(pki, "fra-1"))
     foreign = paths(tmp_path, "fra-2")
     two = Member("fra-2", foreign)
-    async with running(one, two):
+    async with running_members(one, two):
         with pytest.raises(CommandRefused, match="the peer's certificate comes"):
             await two.transport.probe("fra-1", one.address)
         # Trusting both sides' CA, it gets as far as being refused itself.

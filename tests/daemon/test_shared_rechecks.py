@@ -18,7 +18,7 @@ from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.sources.prober.prober import Prober
 from dnslb.sources.prober.result import CheckResult
 from tests.reasons import decode_reasons
-from tests.sources.prober.prober_harness import HANGS, REFUSED, ProberHarness, tcp
+from tests.sources.prober.prober_harness import NO_RESPONSE, REFUSED, ProberHarness, tcp_monitor
 
 AGENTS = ("a1", "a2", "a3")
 LATENCY_S = 0.002
@@ -32,29 +32,31 @@ def report(votes: Sequence[int], messages: Sequence[int] = (), **options: object
     return replace(given, **options)  # type: ignore[arg-type]
 
 
-MONITORS = MonitorList(tuple(tcp(n) for n in range(1, 4)))
-ONE, TWO, THREE = MONITORS.monitors
+MONITORS = MonitorList(tuple(tcp_monitor(n) for n in range(1, 4)))
+MONITOR_1, MONITOR_2, MONITOR_3 = MONITORS.monitors
 
 
 def test_new_failure_triggers_recheck_only_once() -> None:
     detector = NewFailureDetector()
     assert detector.add_report(report([UP, UP, DOWN], [2])) == [], "nothing to compare with"
     assert detector.add_report(report([UP, UP, DOWN], [2])) == []
-    assert detector.add_report(report([UP, UP, DOWN], [1, 2])) == [TWO]
-    assert detector.add_report(report([DOWN, DOWN, DOWN], [0, 1, 2])) == [ONE]
+    assert detector.add_report(report([UP, UP, DOWN], [1, 2])) == [MONITOR_2]
+    assert detector.add_report(report([DOWN, DOWN, DOWN], [0, 1, 2])) == [MONITOR_1]
     assert detector.add_report(report([UP, UP, UP])) == []
-    assert detector.add_report(report([UP, UP, DOWN])) == [THREE], "an old agent, without reasons"
+    assert detector.add_report(report([UP, UP, DOWN])) == [MONITOR_3], (
+        "an old agent, without reasons"
+    )
     assert detector.add_report(report([DOWN, UP, UP], agent="a2")) == []
 
 
 def test_report_for_changed_monitor_list_triggers_no_recheck() -> None:
     detector = NewFailureDetector()
     detector.add_report(report([UP, UP, UP]))
-    assert detector.add_report(report([DOWN], monitors=MonitorList((ONE,)))) == []
+    assert detector.add_report(report([DOWN], monitors=MonitorList((MONITOR_1,)))) == []
 
 
 def test_a_mass_failure_is_left_to_the_regular_checks() -> None:
-    many = MonitorList(tuple(tcp(n) for n in range(1, 1000)))
+    many = MonitorList(tuple(tcp_monitor(n) for n in range(1, 1000)))
     detector = NewFailureDetector()
     detector.add_report(report([UP] * 999, monitors=many))
     assert len(detector.add_report(report([DOWN] * 999, monitors=many))) == RECHECKS_MAX
@@ -100,7 +102,7 @@ class Cluster:
                     if other != index:
                         one.recheck_if_up(new_failures)
 
-    async def wait_verdict(self, monitor: Monitor, vote: int) -> None:
+    async def wait_health(self, monitor: Monitor, vote: int) -> None:
         index = self.monitors.index_of[monitor]
         while count_votes(self._votes.values(), len(self.monitors), 3).states[index] != vote:
             self._changed = trio.Event()
@@ -113,7 +115,7 @@ async def detection_times(result: CheckResult | None, rng: random.Random) -> lis
     The pauses span a whole check interval, so that a failure's time is independent of the checks.
     """
     delays_s = []
-    monitors = MonitorList(tuple(tcp(n) for n in range(1, 100)))
+    monitors = MonitorList(tuple(tcp_monitor(n) for n in range(1, 100)))
     async with trio.open_nursery() as nursery:
         cluster = Cluster(monitors, rng)
         await nursery.start(cluster.run)
@@ -122,7 +124,7 @@ async def detection_times(result: CheckResult | None, rng: random.Random) -> lis
             failed_at = trio.current_time()
             for harness in cluster.harnesses:
                 harness.results[monitor] = result
-            await cluster.wait_verdict(monitor, DOWN)
+            await cluster.wait_health(monitor, DOWN)
             delays_s.append(trio.current_time() - failed_at)
         nursery.cancel_scope.cancel()
     return delays_s
@@ -140,6 +142,6 @@ async def test_unresponsive_host_is_detected_soon_after_timeout(
     autojump_clock: MockClock,
 ) -> None:
     """Each agent needs two checks that time out (`fall`), and they overlap."""
-    delays_s = await detection_times(HANGS, random.Random(2))
+    delays_s = await detection_times(NO_RESPONSE, random.Random(2))
     assert statistics.median(delays_s) <= 1.32, delays_s
     assert max(delays_s) <= 1.55

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dnslb.daemon.instance import _stall_period_s
 from dnslb.model.balancers.loadbalancer import Policy
-from dnslb.model.votes.health import STALL_S
+from dnslb.model.votes.health import STALL_THRESHOLD_S
 from tests.decide.controller_sim import balancer, settings
 from tests.doubles.name_tables import name_table
 
@@ -12,9 +12,13 @@ from tests.doubles.name_tables import name_table
 def test_idle_loop_is_watched_closely_only_if_a_name_has_down_after() -> None:
     usual = balancer("www.example.org", "192.0.2.1")
     delayed = balancer("api.example.org", "192.0.2.1", down_after_s=5)
-    assert _stall_period_s(settings(usual, delayed)) < STALL_S < _stall_period_s(settings(usual))
+    assert (
+        _stall_period_s(settings(usual, delayed))
+        < STALL_THRESHOLD_S
+        < _stall_period_s(settings(usual))
+    )
 
 
 def test_down_after_of_a_table_counts_before_any_name_is_declared() -> None:
     table = name_table(policy=Policy(down_after_s=5))
-    assert _stall_period_s(settings(name_tables=(table,))) < STALL_S
+    assert _stall_period_s(settings(name_tables=(table,))) < STALL_THRESHOLD_S

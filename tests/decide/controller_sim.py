@@ -120,13 +120,13 @@ class ControllerSim:
     """A controller with in-memory DNS, store and agents.
 
     - ``records``: the content of DNS, as (name, type) → (ttl, values).
-    - ``fail_write``, ``fail_read``, ``fail_fence``, ``fail_marker``, ``fail_commit``: the errors
+    - ``write_failures``, ``read_failures``, ``fence_failures``, ``marker_failures``, ``commit_errors``: the errors
       that the next such operations return. ``uncertain``: whether a commit's outcome is in doubt.
-    - ``serial_fell``: the serial has decreased until the next write, as can happen with a zone
+    - ``serial_decreased``: the serial has decreased until the next write, as can happen with a zone
       file.
-    - ``fail_find``: the error for every zone lookup, until it is set to None.
-    - ``slow``: writes wait for `finish_writes`.
-    - ``markers``: each zone's token. ``fences``: the number of attempts to take a marker.
+    - ``lookup_error``: the error for every zone lookup, until it is set to None.
+    - ``hold_writes``: writes wait for `finish_writes`.
+    - ``markers``: each zone's token. ``fence_count``: the number of attempts to take a marker.
     """
 
     settings: Settings
@@ -134,42 +134,42 @@ class ControllerSim:
     records: dict[RRsetKey, tuple[int, tuple[str, ...]]] = field(default_factory=dict)
     cnames: dict[str, str] = field(default_factory=dict)
     hidden: frozenset[str] = frozenset()
-    serial_fell: bool = False
+    serial_decreased: bool = False
     state: StoredState = field(default_factory=StoredState)
     now: Now = Now(1000.0, 1000.0, 1_700_000_000.0)
-    fail_write: deque[Failure] = field(default_factory=deque)
-    fail_read: deque[Failure] = field(default_factory=deque)
-    fail_find: str | None = None
-    fail_commit: deque[str] = field(default_factory=deque)
+    write_failures: deque[Failure] = field(default_factory=deque)
+    read_failures: deque[Failure] = field(default_factory=deque)
+    lookup_error: str | None = None
+    commit_errors: deque[str] = field(default_factory=deque)
     uncertain: bool = False
-    slow: bool = False
+    hold_writes: bool = False
     markers: dict[str, FencingToken] = field(default_factory=dict)
-    fail_fence: deque[Failure] = field(default_factory=deque)
-    fail_marker: deque[Failure] = field(default_factory=deque)
+    fence_failures: deque[Failure] = field(default_factory=deque)
+    marker_failures: deque[Failure] = field(default_factory=deque)
 
     def __post_init__(self) -> None:
         self.controller = Controller()
         self.log: list[tuple[str, str]] = []
-        self.applied: list[Plan] = []
-        self.waiting: list[Plan] = []
-        self.answers: dict[int, RespondToCommand] = {}
-        self.resigned: list[str] = []
+        self.applied_plans: list[Plan] = []
+        self.queued_plans: list[Plan] = []
+        self.responses: dict[int, RespondToCommand] = {}
+        self.fenced_out: list[str] = []
         self.commits: list[Commit] = []
         self.expected: dict[str, dict[RRsetKey, ExpectedRRset]] = {}
         self.hold_commits = False
-        self.refuse_in_force: str | None = None
-        self.commits_held: list[Commit] = []
+        self.activation_error: str | None = None
+        self.pending_commits: list[Commit] = []
         self.hold_reads = False
-        self.reads_held: list[ReadZone] = []
-        self.refused = 0
+        self.pending_reads: list[ReadZone] = []
+        self.refused_writes = 0
         self.listed: dict[str, tuple[str, ...]] = {}
         self.runs: frozenset[str] | None = None
-        self.fences = 0
-        self.checked = MonitorList()
-        self._answers_lost: deque[bool] = deque()
-        self._reads_refused: str | None = None
-        self._writes_refused: Failure | None = None
-        self._tickets = 0
+        self.fence_count = 0
+        self.checked_monitors = MonitorList()
+        self._lost_responses: deque[bool] = deque()
+        self._read_error: str | None = None
+        self._write_failure: Failure | None = None
+        self._ticket_count = 0
         self._votes: dict[str, dict[str, int]] = {}
 
     @property
@@ -203,20 +203,22 @@ class ControllerSim:
             actions = self.controller.step(queue.popleft(), self.now)
             all_actions += [i for i in actions if not isinstance(i, PublishStatus)]
             for action in actions:
-                queue.extend(self._carry_out(action))
+                queue.extend(self._execute(action))
         raise AssertionError("the simulation does not settle")
 
-    def _carry_out(self, intent: Action) -> Iterable[Event]:
+    def _execute(self, intent: Action) -> Iterable[Event]:
         match intent:
             case UseEndpoints(in_effect):
-                self.checked = in_effect.monitors
+                self.checked_monitors = in_effect.monitors
             case PublishStatus(status):
-                assert status.monitors == self.checked, "the agents check another monitor list"
+                assert status.monitors == self.checked_monitors, (
+                    "the agents check another monitor list"
+                )
                 for alert in status.attention:
                     check_commands(alert.next)
                     assert alert.severity in entry_of(alert.kind).severities
             case FindZones(names):
-                failure = Failure("temporary", self.fail_find) if self.fail_find else None
+                failure = Failure("temporary", self.lookup_error) if self.lookup_error else None
                 return [ZoneLookupEnded(n, failure or longest_zone(n, self.zones)) for n in names]
             case ClaimMarker(zone, token, names):
                 failure, listed = self._take_fence(zone, token), self.listed.get(zone, ())
@@ -224,39 +226,39 @@ class ControllerSim:
                     self.listed[zone] = names
                 return [MarkerClaimEnded(zone, token, failure, () if failure else listed)]
             case ReadMarker(zone):
-                failure = self.fail_marker.popleft() if self.fail_marker else None
+                failure = self.marker_failures.popleft() if self.marker_failures else None
                 return [MarkerRead(zone, None if failure else self.markers.get(zone), failure)]
             case ReadZone() if self.hold_reads:
-                self.reads_held.append(intent)
+                self.pending_reads.append(intent)
             case ReadZone(zone, names):
                 return [ZoneRead(ReadOutcome(zone, self._read(zone, names)))]
             case Commit() if self.hold_commits:
-                self.commits_held.append(intent)
+                self.pending_commits.append(intent)
             case Commit(ticket, changes):
                 self.commits.append(intent)
-                if self.fail_commit:
-                    return [CommitFailed(ticket, self.fail_commit.popleft(), self.uncertain)]
-                if self.refuse_in_force and any(isinstance(c, ActivateConfig) for c in changes):
-                    return [CommitFailed(ticket, self.refuse_in_force)]
+                if self.commit_errors:
+                    return [CommitFailed(ticket, self.commit_errors.popleft(), self.uncertain)]
+                if self.activation_error and any(isinstance(c, ActivateConfig) for c in changes):
+                    return [CommitFailed(ticket, self.activation_error)]
                 for change in changes:
                     self.state = self.state.apply(change)
                 return [Committed(ticket, self.state)]
             case ApplyPlan(plan):
-                if self.slow:
-                    self.waiting.append(plan)
+                if self.hold_writes:
+                    self.queued_plans.append(plan)
                     return []
                 return [self._write(plan)]
             case VerifyPropagation(zone, expected):
                 self.expected[zone] = dict(expected)
             case CancelWrite(zone):
-                recalled = [plan for plan in self.waiting if plan.zone == zone]
-                self.waiting = [plan for plan in self.waiting if plan.zone != zone]
+                recalled = [plan for plan in self.queued_plans if plan.zone == zone]
+                self.queued_plans = [plan for plan in self.queued_plans if plan.zone != zone]
                 gated = Failure("gated", "nothing is to be changed any more")
                 return [WriteEnded(WriteOutcome(plan, gated)) for plan in recalled]
             case RespondToCommand(ticket):
-                self.answers[ticket] = intent
+                self.responses[ticket] = intent
             case GiveUpLease(reason):
-                self.resigned.append(reason)
+                self.fenced_out.append(reason)
             case Log(entry):
                 self.log.append((entry.kind, entry.message))
             case PublishStatus():
@@ -264,9 +266,9 @@ class ControllerSim:
         return []
 
     def _take_fence(self, zone: str, token: FencingToken) -> Failure | None:
-        self.fences += 1
-        if self.fail_fence:
-            return self.fail_fence.popleft()
+        self.fence_count += 1
+        if self.fence_failures:
+            return self.fence_failures.popleft()
         try:
             marker.check_can_acquire(zone, self.markers.get(zone), token, Takeover(runs=self.runs))
         except FenceLost as e:
@@ -277,10 +279,10 @@ class ControllerSim:
         return None
 
     def _read(self, zone: str, names: frozenset[str]) -> ZoneReading | Failure:
-        if self.fail_read:
-            return self.fail_read.popleft()
-        if self._reads_refused is not None:
-            return Failure("temporary", self._reads_refused)
+        if self.read_failures:
+            return self.read_failures.popleft()
+        if self._read_error is not None:
+            return Failure("temporary", self._read_error)
         rrsets = {
             key: RRset(key, ttl, values)
             for key, (ttl, values) in self.records.items()
@@ -296,7 +298,7 @@ class ControllerSim:
             hidden=names & self.hidden,
             shows_marker=capabilities.marked and not capabilities.fenced,
             marker=self.markers.get(zone),
-            serial_fell=self.serial_fell,
+            serial_fell=self.serial_decreased,
         )
 
     def _write(self, plan: Plan) -> WriteEnded:
@@ -305,16 +307,16 @@ class ControllerSim:
                 marker.check_can_write(plan.zone, self.markers.get(plan.zone), self.token)
             except ProviderError as e:
                 return WriteEnded(WriteOutcome(plan, Failure(_KINDS[type(e)], str(e))))
-        if self.fail_write:
-            return WriteEnded(WriteOutcome(plan, self.fail_write.popleft()))
-        if self._answers_lost:
-            landed = self._answers_lost.popleft()
+        if self.write_failures:
+            return WriteEnded(WriteOutcome(plan, self.write_failures.popleft()))
+        if self._lost_responses:
+            landed = self._lost_responses.popleft()
             if landed:
                 self._write(plan)
             return WriteEnded(WriteOutcome(plan, Failure("unknown", "sent, and no answer came")))
-        if self._writes_refused is not None:
-            self.refused += 1
-            return WriteEnded(WriteOutcome(plan, self._writes_refused))
+        if self._write_failure is not None:
+            self.refused_writes += 1
+            return WriteEnded(WriteOutcome(plan, self._write_failure))
         for change in plan.changes:
             old_rrset = change.before
             if self.records.get(change.key) != (old_rrset and (old_rrset.ttl, old_rrset.values)):
@@ -325,37 +327,37 @@ class ControllerSim:
                 del self.records[change.key]
             else:
                 self.records[change.key] = (change.after.ttl, change.after.values)
-        self.applied.append(plan)
-        self.serial_fell = False
+        self.applied_plans.append(plan)
+        self.serial_decreased = False
         return WriteEnded(WriteOutcome(plan, WriteReceipt()))
 
     def refuse_reads(self, sentence: str | None) -> None:
         """Fail every read with this message, until called with None."""
-        self._reads_refused = sentence
+        self._read_error = sentence
 
     def refuse_writes(self, failure: Failure | None) -> None:
-        """Fail every write with this error, counted in ``refused``, until called with None."""
-        self._writes_refused = failure
+        """Fail every write with this error, counted in ``refused_writes``, until called with None."""
+        self._write_failure = failure
 
-    def lose_answers(self, landed: bool, count: int = 1) -> None:
+    def lose_responses(self, landed: bool, count: int = 1) -> None:
         """Lose the responses to the next writes. ``landed`` is whether they are applied."""
-        self._answers_lost.extend([landed] * count)
+        self._lost_responses.extend([landed] * count)
 
     def finish_read(self, reading: ZoneReading | None = None) -> None:
         """Complete the oldest deferred read, with the zone's current or earlier content."""
-        zone, names = self.reads_held[0].zone, self.reads_held.pop(0).names
+        zone, names = self.pending_reads[0].zone, self.pending_reads.pop(0).names
         self.feed(ZoneRead(ReadOutcome(zone, reading or self._read(zone, names))))
 
     def finish_commits(self) -> None:
         """Complete the deferred commits, in order."""
         self.hold_commits = False
-        commits, self.commits_held = self.commits_held, []
+        commits, self.pending_commits = self.pending_commits, []
         for commit in commits:
-            for event in self._carry_out(commit):
+            for event in self._execute(commit):
                 self.feed(event)
 
     def finish_writes(self) -> None:
-        plans, self.waiting = self.waiting, []
+        plans, self.queued_plans = self.queued_plans, []
         for plan in plans:
             self.feed(self._write(plan))
 
@@ -412,10 +414,10 @@ class ControllerSim:
         reason: str = "test",
         **command_fields: object,
     ) -> RespondToCommand:
-        self._tickets += 1
+        self._ticket_count += 1
         command = Command(kind, subjects, by, reason, **command_fields)  # type: ignore[arg-type]
-        self.feed(CommandReceived(self._tickets, command))
-        return self.answers[self._tickets]
+        self.feed(CommandReceived(self._ticket_count, command))
+        return self.responses[self._ticket_count]
 
     def dns(self, name: str, rtype: str = "A") -> tuple[str, ...]:
         return self.records.get(RRsetKey(name, rtype), (0, ()))[1]
@@ -432,7 +434,7 @@ class ControllerSim:
         """Return the kinds of the current alerts."""
         return [alert.kind for alert in self.status.attention]
 
-    def held(self) -> list[str]:
+    def held_ids(self) -> list[str]:
         return [view.id for view in self.status.changes if view.state == "held"]
 
 

@@ -60,7 +60,7 @@ from tests.decide.controller_sim import balancer, endpoint
 
 ZONES = ("example.org", "example.net")
 AGENTS = ("a1", "a2", "a3")
-FOREIGN = {
+FOREIGN_RECORDS = {
     RRsetKey("mail.example.org", "A"): (300, ("192.0.2.77",)),
     RRsetKey("example.org", "AAAA"): (300, ("2001:db8::78",)),
     RRsetKey("xwww.example.org", "A"): (60, ("192.0.2.79",)),
@@ -112,15 +112,15 @@ class DeferredControllerSim:
         self.capabilities = Capabilities(fenced=fenced, marked=fenced, shared=fenced)
         self.markers: dict[str, FencingToken] = {}
         self.now = Now(1000.0, 1000.0, 1_700_000_000.0)
-        self.records: dict[RRsetKey, tuple[int, tuple[str, ...]]] = dict(FOREIGN)
+        self.records: dict[RRsetKey, tuple[int, tuple[str, ...]]] = dict(FOREIGN_RECORDS)
         self.state = StoredState()
         self.state_age_at = self.now
         self.configurations = configurations()
         self.settings = self._settings(self.configurations[0])
         self.all_names = {lb.name for lb in self.settings.loadbalancers}
         self.term = 0
-        self.applied = 0
-        self.begin()
+        self.applied_count = 0
+        self.start_process()
 
     def _settings(self, lbs: tuple[LoadBalancer, ...]) -> Settings:
         guard = GuardSettings(max_withdraw_total=0.5, window_s=60.0, total_from=6)
@@ -132,19 +132,19 @@ class DeferredControllerSim:
             upload_interval_s=1.0,
         )
 
-    def begin(self) -> None:
+    def start_process(self) -> None:
         """Start a new process from the stored state, discarding the old one's queues."""
         self.controller = Controller()
         self.workers: dict[str, _Worker] = {}
-        self.searches: deque[str] = deque()
+        self.zone_lookups: deque[str] = deque()
         self.commits: deque[Commit] = deque()
         self.open_commands: set[int] = set()
         self.reports: dict[str, Report] = {}
         self.muted_agents: set[str] = set()
         self.rounds: set[str] = set()
         self.lease: Lease | None = None
-        self.told_ours: dict[str, FencingToken] = {}
-        self.tickets = 0
+        self.confirmed_markers: dict[str, FencingToken] = {}
+        self.ticket_count = 0
         self.since_stall: set[str] | None = None
         self.step(SettingsChanged(self.settings))
         self.step(StateLoaded(self.state, self.now.mono - self.state_age_at.mono))
@@ -171,7 +171,7 @@ class DeferredControllerSim:
     def _queue(self, action: Action, events: deque[Event]) -> None:
         match action:
             case FindZones(names):
-                self.searches.extend(names)
+                self.zone_lookups.extend(names)
             case ClaimMarker(zone, token):
                 assert self.lease is not None
                 assert token == self.lease.token
@@ -209,7 +209,7 @@ class DeferredControllerSim:
         """
         if self.capabilities.marked:
             assert self.lease is not None
-            assert self.told_ours.get(zone) == self.lease.token, "the marker is not ours"
+            assert self.confirmed_markers.get(zone) == self.lease.token, "the marker is not ours"
 
     def _take_fence(self, job: ClaimMarker) -> Failure | None:
         if self.lease is None or job.token != self.lease.token:
@@ -227,7 +227,7 @@ class DeferredControllerSim:
         if (held := self.markers.get(zone)) is None or held.term <= self.term:
             self.markers[zone] = rival
 
-    def work(self, zone: str, failure: Failure | None = None, landed: bool = False) -> None:
+    def run_next_job(self, zone: str, failure: Failure | None = None, landed: bool = False) -> None:
         """Run the zone worker's next job. With ``landed``, it succeeds but reports a failure."""
         worker = self.workers.get(zone)
         if worker is None or not worker.jobs:
@@ -236,7 +236,7 @@ class DeferredControllerSim:
         if isinstance(job, ClaimMarker):
             taken = self._take_fence(job) if failure is None or landed else failure
             if taken is None and failure is None:
-                self.told_ours[zone] = job.token
+                self.confirmed_markers[zone] = job.token
             self.step(MarkerClaimEnded(zone, job.token, failure or taken))
             return
         if isinstance(job, ReadZone):
@@ -272,7 +272,7 @@ class DeferredControllerSim:
                 self.records.pop(change.key, None)
             else:
                 self.records[change.key] = (change.after.ttl, change.after.values)
-        self.applied += 1
+        self.applied_count += 1
         return WriteReceipt()
 
     def is_paused(self, plan: Plan) -> bool:
@@ -292,20 +292,20 @@ class DeferredControllerSim:
         self.on_commit()
         self.step(Committed(commit.ticket, self.state))
 
-    def find(self) -> None:
-        if self.searches:
-            name = self.searches.popleft()
+    def finish_lookup(self) -> None:
+        if self.zone_lookups:
+            name = self.zone_lookups.popleft()
             self.step(ZoneLookupEnded(name, longest_zone(name, ZONES)))
 
-    def drain(self) -> None:
+    def drain_queues(self) -> None:
         """Execute all queued actions without faults."""
         for _ in range(STEPS_AT_ONCE_MAX):
-            if self.searches:
-                self.find()
+            if self.zone_lookups:
+                self.finish_lookup()
             elif self.commits:
                 self.commit()
             elif busy := [zone for zone, worker in self.workers.items() if worker.jobs]:
-                self.work(busy[0])
+                self.run_next_job(busy[0])
             else:
                 return
         raise AssertionError("the queues are never empty")
@@ -355,10 +355,10 @@ class DeferredControllerSim:
         self.step(ReportArrived(self.reports[agent]))
 
     def command(self, kind: CommandKind, *subjects: str, **fields: object) -> None:
-        self.tickets += 1
-        self.open_commands.add(self.tickets)
+        self.ticket_count += 1
+        self.open_commands.add(self.ticket_count)
         command = Command(kind, subjects, "kim", "test", **fields)  # type: ignore[arg-type]
-        self.step(CommandReceived(self.tickets, command))
+        self.step(CommandReceived(self.ticket_count, command))
 
     def reload(self, lbs: tuple[LoadBalancer, ...]) -> None:
         self.settings = self._settings(lbs)

@@ -14,12 +14,12 @@ from dnslb.model.dns.records import Change, Failure, FailureKind, Plan, RRsetKey
 from dnslb.model.names import longest_zone
 from dnslb.model.operator_commands import CommandKind
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
-from tests.decide.deferred_sim import AGENTS, FOREIGN, ZONES, DeferredControllerSim
+from tests.decide.deferred_sim import AGENTS, FOREIGN_RECORDS, ZONES, DeferredControllerSim
 
 VOTE_CHOICES = (UP, UP, UP, DOWN, DOWN, UNKNOWN)
 
 
-class Walk(DeferredControllerSim):
+class RandomWalk(DeferredControllerSim):
     """One event sequence, determined by its seed."""
 
     def __init__(self, seed: int, compares: bool = True, fenced: bool = False) -> None:
@@ -55,7 +55,7 @@ class Walk(DeferredControllerSim):
         assert len(self.rounds) >= 2, "a plan before a full round from a quorum"
         assert not self.is_paused(plan), "a plan in spite of a pause"
         for change in plan.changes:
-            assert change.key not in FOREIGN, f"touches {change.key}"
+            assert change.key not in FOREIGN_RECORDS, f"touches {change.key}"
             assert change.key.name in self.all_names, f"touches {change.key}"
             assert longest_zone(change.key.name, ZONES) == plan.zone
             lb = self.settings.by_name.get(change.key.name)
@@ -63,9 +63,9 @@ class Walk(DeferredControllerSim):
                 assert change.key.name in self.state.operator.deletions
                 assert change.after is None
                 continue
-            self.judge_change(lb, change, plan)
+            self.check_change(lb, change, plan)
 
-    def judge_change(self, lb: LoadBalancer, change: Change, plan: Plan) -> None:
+    def check_change(self, lb: LoadBalancer, change: Change, plan: Plan) -> None:
         overrides = self.state.operator.overrides
         states = {a: self.health_state(lb, a) for a in lb.addresses}
         priority = {e.address: e.priority for e in lb.endpoints}
@@ -93,9 +93,9 @@ class Walk(DeferredControllerSim):
                 else RRsetKey(lb.name, other_rtype) in known
             )
             assert stays or lb.policy.when_all_down == "none", f"empties {change.key}"
-        self.judge_charges(lb, change, kinds)
+        self.check_charges(lb, change, kinds)
 
-    def judge_charges(self, lb: LoadBalancer, change: Change, kinds: Mapping[str, str]) -> None:
+    def check_charges(self, lb: LoadBalancer, change: Change, kinds: Mapping[str, str]) -> None:
         """Check that health-based withdrawals are durably charged to the guard before dispatch."""
         window = self.state.checkpoint.guard.window
         charged = window.withdrawn if window else frozenset()
@@ -143,13 +143,13 @@ class Walk(DeferredControllerSim):
         spent = sum(lb == "api.example.org" for lb, _ in window.withdrawn)
         assert not base or spent <= -(-base // 2), "more than half of api.example.org"
 
-    def latched(self) -> set[tuple[RRsetKey, str]]:
+    def latched_addresses(self) -> set[tuple[RRsetKey, str]]:
         episodes = self.controller._store.decisions.guard.episodes
         return {(key, a) for key, episode in episodes.items() for a in episode.addresses}
 
     def check(self) -> None:
         """Check the invariants that hold after every step."""
-        for key, record in FOREIGN.items():
+        for key, record in FOREIGN_RECORDS.items():
             assert self.records.get(key) == record, f"{key} was touched"
         for zone in self.controller._zones.by_name.values():
             assert len(zone.plans_in_flight) <= 2
@@ -160,7 +160,7 @@ class Walk(DeferredControllerSim):
 
     # ------------------------------------------------------------------------------ the walk
 
-    def go(self, steps: int) -> None:
+    def run_events(self, steps: int) -> None:
         """Apply random events, and record them in the trail for debugging."""
         actions = [
             (name, action)
@@ -169,7 +169,7 @@ class Walk(DeferredControllerSim):
         ]
         for _ in range(steps):
             name, action = self.rng.choice(actions)
-            before = self.latched()
+            before = self.latched_addresses()
             self.trace.append(name)
             action()
             if name == "wait":
@@ -178,7 +178,7 @@ class Walk(DeferredControllerSim):
 
     def check_latch(self, before: set[tuple[RRsetKey, str]]) -> None:
         """Check that no latch was released by time alone."""
-        for key, address in before - self.latched():
+        for key, address in before - self.latched_addresses():
             _, values = self.records.get(key, (0, ()))
             lb = self.settings.by_name.get(key.name)
             returned = lb and address in lb.addresses and self.health_state(lb, address) == "up"
@@ -188,23 +188,23 @@ class Walk(DeferredControllerSim):
     def _weighted_actions(self) -> list[tuple[str, int, Callable[[], object]]]:
         rng = self.rng
         return [
-            ("flip", 14, self._flip),
+            ("flip", 14, self._flip_monitor),
             ("agent", 4, lambda: self._vote(rng.choice(AGENTS), rng.choice(VOTE_CHOICES))),
             ("agents", 2, self._vote_all),
             ("silence", 1, lambda: self.muted_agents.add(rng.choice(AGENTS))),
             ("wait", 12, lambda: self.wait(rng.choice((0.1, 1.0, 4.0, 15.0, 61.0, 400.0)))),
-            ("work", 16, lambda: self.work(rng.choice(ZONES))),
+            ("work", 16, lambda: self.run_next_job(rng.choice(ZONES))),
             ("fault", 4, self._fault),
             ("commit", 12, self.commit),
             ("full", 1, lambda: self.commit("no space left on device")),
-            ("find", 3, self.find),
-            ("drain", 6, self.drain),
+            ("find", 3, self.finish_lookup),
+            ("drain", 6, self.drain_queues),
             ("lease", 2, self._lease),
             ("renewed", 1, lambda: self.step(LeaseChanged(self.lease))),
-            ("restart", 1, self.begin),
+            ("restart", 1, self.start_process),
             ("reload", 2, lambda: self.reload(rng.choice(self.configurations))),
             ("steer", 5, self._random_command),
-            ("edit", 2, self._edit),
+            ("edit", 2, self._edit_externally),
             ("stall", 1, self._stall),
             ("rival", 1, lambda: self.steal_marker(rng.choice(ZONES))),
         ]
@@ -216,7 +216,7 @@ class Walk(DeferredControllerSim):
         for agent in AGENTS:
             self._vote(agent, self.rng.choice((UP, UP, DOWN)))
 
-    def _flip(self) -> None:
+    def _flip_monitor(self) -> None:
         """Flip one monitor's state for most agents."""
         monitors = self.settings.monitors
         index, vote = self.rng.randrange(len(monitors)), self.rng.choice(VOTE_CHOICES)
@@ -229,7 +229,7 @@ class Walk(DeferredControllerSim):
         kinds: tuple[FailureKind, ...] = ("temporary", "refused", "conflict", "unknown", "gated")
         kind = self.rng.choice(kinds)
         landed = kind == "unknown" and self.rng.random() < 0.5
-        self.work(self.rng.choice(ZONES), Failure(kind, "the provider is ill"), landed)
+        self.run_next_job(self.rng.choice(ZONES), Failure(kind, "the provider is ill"), landed)
 
     def _lease(self) -> None:
         if self.lease is None:
@@ -259,7 +259,7 @@ class Walk(DeferredControllerSim):
                 insist = rng.random() < 0.5
                 self.command(kind, address, lb=lb.name, expires_wall=end, insist=insist)
 
-    def _edit(self) -> None:
+    def _edit_externally(self) -> None:
         """Edit one of our names externally."""
         lb = self.rng.choice(self.settings.loadbalancers)
         key = RRsetKey(lb.name, "A")
@@ -280,31 +280,31 @@ class Walk(DeferredControllerSim):
 
         Everything that can be published must be, with no pending work and no stale state.
         """
-        self.drain()
+        self.drain_queues()
         if self.lease is None:
             self.gain_lease()
         self.command("resume")
-        self.drain()
+        self.drain_queues()
         for name, endpoint_id in list(self.state.operator.overrides):
             # A rival may hold the marker of a zone: the first write there costs the lease, and only
             # an instance that has it takes commands.
             if self.lease is None:
                 self.gain_lease()
             self.command("clear", endpoint_id, lb=name)
-            self.drain()
+            self.drain_queues()
         self.reload(self.configurations[0])
         for agent in AGENTS:
             self._vote(agent, UP)
         for _ in range(65):  # minutes: some alerts last for an hour
-            self.drain()
+            self.drain_queues()
             if self.lease is None:
                 self.gain_lease()
             self.wait(60, every_s=30.0)
-            self.drain()
+            self.drain_queues()
             for change in self.status.changes:
                 if change.state == "held":
                     self.command("approve", change.id)
-                    self.drain()
+                    self.drain_queues()
         for lb in self.settings.loadbalancers:
             best_priority = min(e.priority for e in lb.endpoints)
             expected = {e.address for e in lb.endpoints if e.priority == best_priority}
@@ -322,4 +322,4 @@ class Walk(DeferredControllerSim):
         assert not writer.in_flight.approvals
         assert not store._commands
         assert not store._consumed_ids
-        assert not self.latched()
+        assert not self.latched_addresses()

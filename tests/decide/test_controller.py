@@ -24,7 +24,7 @@ WWW = "www.example.org"
 A, B = "192.0.2.1", "192.0.2.2"
 
 
-def rivalled(sim: ControllerSim) -> None:
+def overwrite_repeatedly(sim: ControllerSim) -> None:
     """Let another writer overwrite the RRset repeatedly, until dnslb delays its repairs."""
     for octet in range(7, 12):
         sim.publish(WWW, f"203.0.113.{octet}")
@@ -49,7 +49,7 @@ def test_deadlines_keep_advancing_without_the_lease() -> None:
     sim.vote_all("up")
     sim.wait(5)
     sim.command("force-up", A, expires_wall=sim.now.wall + 30)
-    rivalled(sim)
+    overwrite_repeatedly(sim)
     assert "rival-writer" in sim.kinds()
     sim.feed(LeaseChanged(None))
     sim.wait(600)
@@ -59,7 +59,7 @@ def test_deadlines_keep_advancing_while_a_zone_is_unreadable() -> None:
     sim = ControllerSim(settings(balancer(WWW, A, B))).start()
     sim.vote_all("up")
     sim.wait(5)
-    rivalled(sim)
+    overwrite_repeatedly(sim)
     assert "rival-writer" in sim.kinds()
     sim.refuse_reads("unreachable")
     sim.command("sync")
@@ -109,10 +109,10 @@ def test_fenced_out_instance_stops_writing(operation: str) -> None:
     sim.vote_all("up")
     sim.wait(5)
     failure = Failure("fenced", "the marker of example.org holds the token of another writer")
-    (sim.fail_read if operation == "read" else sim.fail_write).append(failure)
+    (sim.read_failures if operation == "read" else sim.write_failures).append(failure)
     sim.command("sync")
     sim.vote_all({A: "down"})
-    assert sim.resigned == [failure.sentence]
+    assert sim.fenced_out == [failure.sentence]
     assert failure.sentence in " ".join(alert.sentence for alert in sim.status.attention)
     for _ in range(3):
         sim.feed(LeaseChanged(sim.lease()))
@@ -141,7 +141,7 @@ def test_zone_without_managed_names_is_forgotten_with_its_alerts_and_held_change
     sim.wait(1000)
     assert list(sim.status.zones) == ["example.org"]
     assert sim.kinds() == []
-    assert not sim.held()
+    assert not sim.held_ids()
 
 
 def test_follower_lists_no_held_changes() -> None:
@@ -150,13 +150,13 @@ def test_follower_lists_no_held_changes() -> None:
     sim.vote_all("up")
     sim.wait(5)
     sim.vote_all({A: "down"})
-    held_ids = sim.held()
+    held_ids = sim.held_ids()
     assert held_ids
     sim.feed(LeaseChanged(None))
-    assert not sim.held()
+    assert not sim.held_ids()
     assert "held-withdrawal" not in sim.kinds()
     sim.feed(LeaseChanged(sim.lease(term=1, nonce="n2")))
-    assert sim.held() == held_ids
+    assert sim.held_ids() == held_ids
 
 
 def test_check_round_reported_just_before_a_stall_is_discarded() -> None:
@@ -164,9 +164,9 @@ def test_check_round_reported_just_before_a_stall_is_discarded() -> None:
     sim = ControllerSim(settings(balancer(WWW, A, B))).start()
     sim.vote_all("up")
     sim.wait(5)
-    sim.slow = True
+    sim.hold_writes = True
     sim.vote_all({A: "down"})
-    sim.slow = False
+    sim.hold_writes = False
     sim.refuse_writes(Failure("gated", "replaced"))
     sim.finish_writes()
     sim.refuse_writes(None)
@@ -185,7 +185,7 @@ def test_short_stalls_are_logged_once_a_minute() -> None:
     sim.feed(LoopStalled(0.2))
     sim.wait(61)
     sim.feed(LoopStalled(0.2))
-    messages = [text.removeprefix("dnslb was unresponsive for ") for _, text in stalls(sim)]
+    messages = [text.removeprefix("dnslb was unresponsive for ") for _, text in stall_logs(sim)]
     assert messages == [
         "0.20 s (event loop stall); if this is frequent, check the host's CPU load",
         (
@@ -200,7 +200,7 @@ def test_short_stalls_are_logged_once_a_minute() -> None:
     assert sim.status.counters["loop_stalls"] == 6
 
 
-def stalls(sim: ControllerSim) -> list[tuple[str, str]]:
+def stall_logs(sim: ControllerSim) -> list[tuple[str, str]]:
     return [entry for entry in sim.log if entry[0] == "stall"]
 
 

@@ -20,27 +20,27 @@ from dnslb.model.dns.records import Capabilities, Failure, ZoneReading
 from dnslb.model.election.lease import FencingToken
 from dnslb.model.state.decision_settings import ProviderSettings
 from tests.decide.controller_sim import ControllerSim, balancer, settings
-from tests.decide.healthy_setup import NAME, THREE, start_sim
+from tests.decide.healthy_setup import NAME, THREE_IPS, start_sim
 
-FENCED = Capabilities(fenced=True, marked=True, shared=True)
-NET = "www.example.net"
+WITH_FENCING = Capabilities(fenced=True, marked=True, shared=True)
+NET_NAME = "www.example.net"
 FOREIGN_TOKEN = FencingToken("others", 9, 9, "x")
 
 
-def two_zones(capabilities: Capabilities = FENCED) -> ControllerSim:
-    balancers = balancer(NAME, *THREE), balancer(NET, *THREE)
+def two_zone_sim(capabilities: Capabilities = WITH_FENCING) -> ControllerSim:
+    balancers = balancer(NAME, *THREE_IPS), balancer(NET_NAME, *THREE_IPS)
     sim = ControllerSim(
         settings(*balancers, capabilities=capabilities), ("example.org", "example.net")
     )
     sim.start()
     sim.vote_all("up")
     sim.wait(4)
-    assert (sim.dns(NAME), sim.dns(NET)) == (THREE, THREE)
+    assert (sim.dns(NAME), sim.dns(NET_NAME)) == (THREE_IPS, THREE_IPS)
     return sim
 
 
 def fenced_sim(**options: object) -> ControllerSim:
-    return start_sim(capabilities=FENCED, **options)
+    return start_sim(capabilities=WITH_FENCING, **options)
 
 
 def test_deposed_writer_is_fenced_out_and_changes_nothing() -> None:
@@ -48,16 +48,16 @@ def test_deposed_writer_is_fenced_out_and_changes_nothing() -> None:
     sim = fenced_sim()
     sim.markers["example.org"] = sim.token._replace(term=1, nonce="n2")
     sim.vote_all({"192.0.2.1": "down"})
-    assert sim.dns(NAME) == THREE
-    assert len(sim.resigned) == 1
+    assert sim.dns(NAME) == THREE_IPS
+    assert len(sim.fenced_out) == 1
     assert sim.kinds()[0] == "resigned"
     sim.vote_all({"192.0.2.2": "down"})
     sim.wait(600)
-    assert (sim.dns(NAME), len(sim.resigned), sim.fences) == (THREE, 1, 1)
+    assert (sim.dns(NAME), len(sim.fenced_out), sim.fence_count) == (THREE_IPS, 1, 1)
     del sim.markers["example.org"]
     sim.feed(LeaseChanged(sim.lease(term=2, nonce="n3")))
     sim.wait(4)
-    assert sim.dns(NAME) == THREE[2:]
+    assert sim.dns(NAME) == THREE_IPS[2:]
     assert "resigned" not in sim.kinds()
 
 
@@ -68,13 +68,15 @@ def test_marker_is_acquired_once_per_lease() -> None:
     sim.wait(900)
     sim.command("sync")
     sim.settings = settings(
-        balancer(NAME, *THREE), balancer("api.example.org", "192.0.2.9"), capabilities=FENCED
+        balancer(NAME, *THREE_IPS),
+        balancer("api.example.org", "192.0.2.9"),
+        capabilities=WITH_FENCING,
     )
     sim.feed(SettingsChanged(sim.settings))
     sim.vote_all("up")
     sim.wait(4)
     assert sim.dns("api.example.org") == ("192.0.2.9",)
-    assert sim.fences == 1
+    assert sim.fence_count == 1
 
 
 @pytest.mark.parametrize(
@@ -86,7 +88,7 @@ def test_missing_or_older_marker_is_reacquired(
     token: FencingToken | None,
 ) -> None:
     """Rule 2.2: a recreated or restored zone affects only that zone, and needs no operator."""
-    sim = two_zones()
+    sim = two_zone_sim()
     sim.runs = frozenset({"r1.before", sim.token.nonce})
     sim.markers.pop("example.org")
     if token is not None:
@@ -94,21 +96,21 @@ def test_missing_or_older_marker_is_reacquired(
     sim.publish(NAME)
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(300)
-    assert (sim.dns(NAME), sim.dns(NET)) == (THREE[1:], THREE[1:])
+    assert (sim.dns(NAME), sim.dns(NET_NAME)) == (THREE_IPS[1:], THREE_IPS[1:])
     assert sim.markers["example.org"] == sim.token
-    assert sim.resigned == []
+    assert sim.fenced_out == []
     assert {*sim.kinds()} == {"drift-restored", "outage", "degraded"}
 
 
 def test_marker_from_a_cloned_state_directory_fences_this_instance_out() -> None:
     """Rule 2.2: the clone took the marker with our epoch and term, so one of the two must stop."""
-    sim = two_zones()
+    sim = two_zone_sim()
     sim.runs = frozenset({"r1.before", sim.token.nonce})
     copy = sim.markers["example.org"] = sim.token._replace(nonce="r2.copy")
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(600)
-    assert (sim.markers["example.org"], sim.dns(NAME)) == (copy, THREE)
-    assert len(sim.resigned) == 1
+    assert (sim.markers["example.org"], sim.dns(NAME)) == (copy, THREE_IPS)
+    assert len(sim.fenced_out) == 1
     alert = sim.status.attention[0]
     assert (alert.kind, alert.severity) == ("resigned", "critical")
     assert "a copy of this state directory" in alert.sentence
@@ -117,27 +119,27 @@ def test_marker_from_a_cloned_state_directory_fences_this_instance_out() -> None
 
 def test_foreign_marker_blocks_writes_only_in_its_zone() -> None:
     """Rule 2.3 of `safety.md`."""
-    sim = two_zones()
+    sim = two_zone_sim()
     sim.markers["example.org"] = FOREIGN_TOKEN
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(300)
-    assert (sim.dns(NAME), sim.dns(NET)) == (THREE, THREE[1:])
-    assert (sim.markers["example.org"], sim.resigned) == (FOREIGN_TOKEN, [])
+    assert (sim.dns(NAME), sim.dns(NET_NAME)) == (THREE_IPS, THREE_IPS[1:])
+    assert (sim.markers["example.org"], sim.fenced_out) == (FOREIGN_TOKEN, [])
     (alert,) = [alert for alert in sim.status.attention if alert.kind == "zone-error"]
     assert "dnslb adopt example.org --config FILE" in alert.sentence
 
 
 def test_a_foreign_marker_is_noticed_before_a_failover() -> None:
     """Rule 2.3 of `safety.md`."""
-    sim = two_zones()
+    sim = two_zone_sim()
     sim.markers["example.org"] = FOREIGN_TOKEN
     sim.feed(ZonesPossiblyChanged(("example.org",)))
     (alert,) = [alert for alert in sim.status.attention if alert.kind == "zone-error"]
     assert "dnslb adopt example.org --config FILE" in alert.sentence
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(300)
-    assert (sim.dns(NAME), sim.dns(NET)) == (THREE, THREE[1:])
-    assert (sim.markers["example.org"], sim.resigned) == (FOREIGN_TOKEN, [])
+    assert (sim.dns(NAME), sim.dns(NET_NAME)) == (THREE_IPS, THREE_IPS[1:])
+    assert (sim.markers["example.org"], sim.fenced_out) == (FOREIGN_TOKEN, [])
 
 
 @pytest.mark.parametrize("token", [FOREIGN_TOKEN, None], ids=["foreign", "gone"])
@@ -145,9 +147,9 @@ def test_periodic_read_checks_the_marker_if_writes_are_not_fenced(
     token: FencingToken | None,
 ) -> None:
     """Rule 2.2 of `safety.md`."""
-    sim = two_zones(Capabilities(marked=True, shared=True))
+    sim = two_zone_sim(Capabilities(marked=True, shared=True))
     sim.wait(900)
-    assert (sim.kinds(), sim.fences) == ([], 2)
+    assert (sim.kinds(), sim.fence_count) == ([], 2)
     if token is None:
         del sim.markers["example.org"]
     else:
@@ -155,58 +157,60 @@ def test_periodic_read_checks_the_marker_if_writes_are_not_fenced(
     sim.wait(300)
     assert sim.markers["example.org"] == (token or sim.token)
     assert sim.kinds() == ([] if token is None else ["zone-error"])
-    assert (sim.resigned, sim.dns(NAME)) == ([], THREE)
+    assert (sim.fenced_out, sim.dns(NAME)) == ([], THREE_IPS)
 
 
 def test_a_newer_marker_of_ours_is_noticed_before_a_failover() -> None:
     """Rule 2.2 of `safety.md`."""
-    sim = two_zones()
+    sim = two_zone_sim()
     sim.markers["example.org"] = sim.token._replace(term=1, nonce="n2")
     sim.feed(ZonesPossiblyChanged(("example.org",)))
-    assert len(sim.resigned) == 1
+    assert len(sim.fenced_out) == 1
     assert sim.kinds()[0] == "resigned"
 
 
 def test_a_marker_that_cannot_be_read_or_is_still_ours_changes_nothing() -> None:
     """Rule 2.2 of `safety.md`."""
-    sim = two_zones()
+    sim = two_zone_sim()
     old_kinds = sim.kinds()
     sim.feed(ZonesPossiblyChanged(("example.org", "example.net")))
     sim.markers["example.org"] = FOREIGN_TOKEN
-    sim.fail_marker.append(Failure("temporary", "the server is busy"))
+    sim.marker_failures.append(Failure("temporary", "the server is busy"))
     sim.feed(ZonesPossiblyChanged(("example.org",)))
-    assert not sim.fail_marker
-    assert (sim.kinds(), sim.resigned, sim.fences) == (old_kinds, [], 2)
+    assert not sim.marker_failures
+    assert (sim.kinds(), sim.fenced_out, sim.fence_count) == (old_kinds, [], 2)
     sim.markers["example.org"] = sim.token
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(4)
-    assert (sim.dns(NAME), sim.fences) == (THREE[1:], 2)
+    assert (sim.dns(NAME), sim.fence_count) == (THREE_IPS[1:], 2)
 
 
 def test_newer_marker_found_during_acquisition_fences_out_without_retry() -> None:
     """Rule 2.2 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE), capabilities=FENCED))
+    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), capabilities=WITH_FENCING))
     sim.markers["example.org"] = FencingToken("owner", 1, 5, "n9")
     sim.start()
     sim.vote_all("up")
     sim.wait(600)
-    assert (sim.applied, sim.fences, len(sim.resigned)) == ([], 1, 1)
+    assert (sim.applied_plans, sim.fence_count, len(sim.fenced_out)) == ([], 1, 1)
 
 
 def test_marker_acquisition_with_unknown_outcome_is_retried() -> None:
     """Rule 2.2 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE), capabilities=FENCED))
-    sim.fail_fence.append(Failure("unknown", "sent, and no answer came"))
+    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), capabilities=WITH_FENCING))
+    sim.fence_failures.append(Failure("unknown", "sent, and no answer came"))
     sim.start()
     sim.vote_all("up")
     sim.wait(10)
-    assert (sim.dns(NAME), sim.fences) == (THREE, 2)
+    assert (sim.dns(NAME), sim.fence_count) == (THREE_IPS, 2)
 
 
 def test_foreign_marker_at_startup_is_kept_and_blocks_no_other_zone() -> None:
     """Rule 2.3 of `safety.md`."""
-    balancers = balancer(NAME, *THREE), balancer("www.example.net", "192.0.2.9")
-    sim = ControllerSim(settings(*balancers, capabilities=FENCED), ("example.org", "example.net"))
+    balancers = balancer(NAME, *THREE_IPS), balancer("www.example.net", "192.0.2.9")
+    sim = ControllerSim(
+        settings(*balancers, capabilities=WITH_FENCING), ("example.org", "example.net")
+    )
     sim.markers["example.org"] = FOREIGN_TOKEN
     sim.start()
     sim.vote_all("up")
@@ -214,26 +218,26 @@ def test_foreign_marker_at_startup_is_kept_and_blocks_no_other_zone() -> None:
     assert sim.dns(NAME) == ()
     assert sim.markers["example.org"] == FOREIGN_TOKEN
     assert sim.dns("www.example.net") == ("192.0.2.9",)
-    assert sim.resigned == []
+    assert sim.fenced_out == []
     (alert,) = [alert for alert in sim.status.attention if alert.kind == "zone-error"]
     assert alert.severity == "critical"
     assert "dnslb adopt example.org --config FILE" in alert.sentence
     sim.markers["example.org"] = FencingToken("owner", 0, 0, "adopted")
     sim.command("sync")
-    assert sim.dns(NAME) == THREE
+    assert sim.dns(NAME) == THREE_IPS
 
 
 def test_the_marker_is_taken_before_the_zone_is_read() -> None:
     """Rule 3.1 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE), capabilities=FENCED))
-    sim.fail_fence.append(Failure("temporary", "the server is busy"))
+    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), capabilities=WITH_FENCING))
+    sim.fence_failures.append(Failure("temporary", "the server is busy"))
     actions: list[Action] = sim.start(lease=False).feed(LeaseChanged(sim.lease()))
     assert [type(i) for i in actions if isinstance(i, ClaimMarker | ReadZone)] == [ClaimMarker]
     sim.wait(0.3)
-    assert sim.fences == 1
+    assert sim.fence_count == 1
     sim.vote_all("up")
     sim.wait(4)
-    assert sim.dns(NAME) == THREE
+    assert sim.dns(NAME) == THREE_IPS
 
 
 def test_zone_read_before_the_marker_was_acquired_is_read_again() -> None:
@@ -243,12 +247,12 @@ def test_zone_read_before_the_marker_was_acquired_is_read_again() -> None:
     sim.command("sync")
     sim.publish(NAME, "192.0.2.3")
     sim.feed(LeaseChanged(sim.lease(term=1, nonce="n2")))
-    (request,) = sim.reads_held
+    (request,) = sim.pending_reads
     sim.finish_read(ZoneReading("example.org", request.names, {}))
-    assert sim.applied[1:] == []
-    assert len(sim.reads_held) == 1
+    assert sim.applied_plans[1:] == []
+    assert len(sim.pending_reads) == 1
     sim.finish_read()
-    assert sim.dns(NAME) == THREE
+    assert sim.dns(NAME) == THREE_IPS
     assert sim.markers["example.org"].term == 1
 
 
@@ -260,37 +264,39 @@ def test_a_zone_is_read_again_after_its_marker_was_taken_again() -> None:
     sim.wait(300)
     sim.finish_read()
     assert sim.markers == {"example.org": sim.token}
-    assert len(sim.reads_held) == 1
+    assert len(sim.pending_reads) == 1
 
 
 def test_the_marker_is_taken_at_once_and_the_zone_read_after_the_wait() -> None:
     """Rule 2.4: a predecessor that is still running is fenced out during the wait."""
     marked = Capabilities(marked=True, shared=True, write_s_max=10.0)
-    sim = ControllerSim(settings(balancer(NAME, *THREE), capabilities=marked)).start(lease=False)
+    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), capabilities=marked)).start(
+        lease=False
+    )
     sim.vote_all("up")
     sim.wait(4)
     sim.hold_reads = True
     sim.feed(LeaseChanged(sim.lease(clean=False)))
     assert sim.markers == {"example.org": sim.token}
     sim.wait(9.9)
-    assert sim.reads_held == []
+    assert sim.pending_reads == []
     sim.wait(0.2)
-    assert len(sim.reads_held) == 1
+    assert len(sim.pending_reads) == 1
 
 
-class SlowFence(ControllerSim):
+class SlowFenceSim(ControllerSim):
     """A slow fence. ``taking`` has the tokens whose marker update has no response yet."""
 
-    def _carry_out(self, intent: Action) -> Iterable[Event]:
+    def _execute(self, intent: Action) -> Iterable[Event]:
         if not isinstance(intent, ClaimMarker):
-            return super()._carry_out(intent)
+            return super()._execute(intent)
         self.__dict__.setdefault("taking", []).append(intent.token)
         return []
 
 
 def test_slow_marker_acquisition_is_requested_once_per_lease() -> None:
     """Rule 2.2: the response to an older lease's request does not count for the newer lease."""
-    sim = SlowFence(settings(balancer(NAME, *THREE), capabilities=FENCED))
+    sim = SlowFenceSim(settings(balancer(NAME, *THREE_IPS), capabilities=WITH_FENCING))
     sim.start()
     sim.wait(60)
     old_token = sim.token
@@ -299,29 +305,29 @@ def test_slow_marker_acquisition_is_requested_once_per_lease() -> None:
     sim.feed(MarkerClaimEnded("example.org", old_token, None))
     sim.wait(60)
     assert sim.taking == [old_token, sim.token]  # type: ignore[attr-defined]
-    assert sim.reads_held == []
+    assert sim.pending_reads == []
     sim.feed(MarkerClaimEnded("example.org", sim.token, None))
-    assert len(sim.reads_held) == 1
+    assert len(sim.pending_reads) == 1
 
 
 def test_nothing_is_written_while_the_marker_is_being_taken_again() -> None:
     """Rule 3.1 of `safety.md`."""
     marked = Capabilities(marked=True, shared=True)
-    sim = SlowFence(settings(balancer(NAME, *THREE), capabilities=marked))
+    sim = SlowFenceSim(settings(balancer(NAME, *THREE_IPS), capabilities=marked))
     sim.start()
     sim.markers["example.org"] = sim.token
     sim.feed(MarkerClaimEnded("example.org", sim.token, None))
     sim.vote_all("up")
     sim.wait(4)
-    assert sim.dns(NAME) == THREE
+    assert sim.dns(NAME) == THREE_IPS
     del sim.markers["example.org"]
     sim.wait(300)
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(4)
-    assert sim.dns(NAME) == THREE
+    assert sim.dns(NAME) == THREE_IPS
     sim.markers["example.org"] = sim.token
     sim.feed(MarkerClaimEnded("example.org", sim.token, None))
-    assert sim.dns(NAME) == THREE[1:]
+    assert sim.dns(NAME) == THREE_IPS[1:]
 
 
 def test_marker_lists_all_names_even_if_their_zone_lookups_finish_separately() -> None:

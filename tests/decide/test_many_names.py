@@ -21,7 +21,7 @@ from dnslb.model.votes.health import DOWN, UP, Report
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 from tests.decide.zones.rejecting_sim import RejectingSim
 
-OLD, A, B = "www.old.example", "192.0.2.1", "192.0.2.2"
+OLD_NAME, A, B = "www.old.example", "192.0.2.1", "192.0.2.2"
 COUNT = 300
 
 
@@ -34,7 +34,7 @@ def other_lbs(zone: str = "example.org", count: int = COUNT) -> list:
 
 
 def start_sim(*extra_lbs, kind: type[ControllerSim] = ControllerSim, **options) -> ControllerSim:
-    lbs = (balancer(OLD, A, B), *extra_lbs)
+    lbs = (balancer(OLD_NAME, A, B), *extra_lbs)
     sim = kind(settings(*lbs, agents=("a1",), **options), zones=("old.example", "example.org"))
     sim.start().vote_all("up")
     sim.wait(5)
@@ -58,30 +58,30 @@ def passes_until(sim: ControllerSim, event: Event, is_done) -> int:
         count += 1
         assert count < 100
         for action in sim.controller.step(queue.popleft() if queue else DeadlineReached(), sim.now):
-            queue.extend(sim._carry_out(action))
+            queue.extend(sim._execute(action))
     return count
 
 
 def test_failover_does_not_wait_for_new_names() -> None:
     sim = start_sim()
-    configure(sim, [balancer(OLD, A, B), *other_lbs(count=1000)])
+    configure(sim, [balancer(OLD_NAME, A, B), *other_lbs(count=1000)])
     # One report has the first votes on all new names, and the failure.
-    assert passes_until(sim, report(sim, A), lambda: sim.dns(OLD) == (B,)) == 2
+    assert passes_until(sim, report(sim, A), lambda: sim.dns(OLD_NAME) == (B,)) == 2
 
 
 def test_simultaneous_failures_are_evaluated_together_despite_queued_new_names() -> None:
     """Of two failed addresses one may be withdrawn: that of the name which keeps a healthy one."""
     lone = balancer("lone.example.org", "192.0.2.3", when_all_down="none", min_published=0)
     sim = start_sim(lone, guard=GuardSettings(max_withdraw_total=0.3, total_from=1))
-    configure(sim, [balancer(OLD, A, B), lone, *other_lbs("old.example")])
+    configure(sim, [balancer(OLD_NAME, A, B), lone, *other_lbs("old.example")])
     sim.feed(report(sim, A, "192.0.2.3"))
-    assert (sim.dns(OLD), sim.dns(lone.name)) == ((B,), ("192.0.2.3",))
+    assert (sim.dns(OLD_NAME), sim.dns(lone.name)) == ((B,), ("192.0.2.3",))
 
 
 def test_failover_does_not_wait_while_a_rejected_name_is_isolated() -> None:
     sim = start_sim(kind=RejectingSim)
-    sim.bad, sim.slow = ("n7.old.example",), True
-    configure(sim, [balancer(OLD, A, B), *other_lbs("old.example")])
+    sim.denylist, sim.hold_writes = ("n7.old.example",), True
+    configure(sim, [balancer(OLD_NAME, A, B), *other_lbs("old.example")])
     sim.vote_all("up")
     sim.wait(4)
     sim.finish_writes()
@@ -89,26 +89,26 @@ def test_failover_does_not_wait_while_a_rejected_name_is_isolated() -> None:
     for _ in range(3):
         sim.wait(1)
         sim.finish_writes()
-    assert sim.dns(OLD) == (B,)
-    sim.slow = False
+    assert sim.dns(OLD_NAME) == (B,)
+    sim.hold_writes = False
     sim.finish_writes()
     sim.wait(30)
     assert len(sim.records) == COUNT
-    assert sim.status.zones["old.example"].refused == sim.bad
+    assert sim.status.zones["old.example"].refused == sim.denylist
 
 
 def test_reload_does_not_reevaluate_unchanged_healthy_names() -> None:
     sim = start_sim(*other_lbs())
     old_views = sim.status.loadbalancers
-    configure(sim, [balancer(OLD, A, "192.0.2.9"), *other_lbs()])
+    configure(sim, [balancer(OLD_NAME, A, "192.0.2.9"), *other_lbs()])
     sim.wait(1)
     new_views = sim.status.loadbalancers
-    assert [name for name in new_views if new_views[name] is not old_views[name]] == [OLD]
+    assert [name for name in new_views if new_views[name] is not old_views[name]] == [OLD_NAME]
 
 
 def test_reload_updates_the_monitor_index_of_every_endpoint() -> None:
     sim = start_sim(*other_lbs(count=3))
-    configure(sim, [balancer(OLD, A, B, "192.0.2.9"), *other_lbs(count=3)])
+    configure(sim, [balancer(OLD_NAME, A, B, "192.0.2.9"), *other_lbs(count=3)])
     for view in sim.status.loadbalancers.values():
         for one in view.endpoints:
             assert sim.status.monitors.monitors[one.monitor_index] == one.endpoint.monitor
@@ -117,12 +117,12 @@ def test_reload_updates_the_monitor_index_of_every_endpoint() -> None:
 def test_zone_read_does_not_reevaluate_unchanged_healthy_names() -> None:
     sim = start_sim(*other_lbs())
     old_views, read_wall = sim.status.loadbalancers, sim.status.zones["example.org"].last_read_wall
-    sim.records[RRsetKey(OLD, "A")] = (60, ("198.51.100.1",))
+    sim.records[RRsetKey(OLD_NAME, "A")] = (60, ("198.51.100.1",))
     sim.wait(310)
     new_views = sim.status.loadbalancers
     assert sim.status.zones["example.org"].last_read_wall > read_wall
-    assert [name for name in new_views if new_views[name] is not old_views[name]] == [OLD]
-    assert sim.dns(OLD) == (A, B)
+    assert [name for name in new_views if new_views[name] is not old_views[name]] == [OLD_NAME]
+    assert sim.dns(OLD_NAME) == (A, B)
 
 
 def test_status_updates_are_throttled_except_after_a_command() -> None:
@@ -144,19 +144,19 @@ def test_a_single_write_is_shown_while_it_is_under_way() -> None:
     sim = start_sim(*other_lbs())
     sim.vote_all({A: "down"})
     sim.wait(1)
-    sim.slow = True
+    sim.hold_writes = True
     sim.vote_all({A: "up"})
-    assert [c.key.name for c in sim.status.changes if c.state == "applying"] == [OLD]
+    assert [c.key.name for c in sim.status.changes if c.state == "applying"] == [OLD_NAME]
 
 
 def test_each_change_of_a_large_write_is_listed_as_applied_once() -> None:
     """The journal knows changes from the status."""
     sim = start_sim()
-    configure(sim, [balancer(OLD, A, B), *other_lbs()])
+    configure(sim, [balancer(OLD_NAME, A, B), *other_lbs()])
     sim.vote_all("up")
     sim.wait(4)
     applied = {c.key.name for c in sim.status.changes if c.state == "applied"}
-    assert len(applied - {OLD}) == COUNT > FINISHED_CHANGES_MAX
+    assert len(applied - {OLD_NAME}) == COUNT > FINISHED_CHANGES_MAX
     sim.vote_all({A: "down"})
     sim.wait(1)
     assert len(sim.status.changes) == FINISHED_CHANGES_MAX

@@ -21,14 +21,14 @@ from dnslb.model.state.stored_state import RecordDecisions
 from dnslb.model.votes.health import DOWN, UP, Report
 from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
 
-SHARED = "192.0.2.1"
+SHARED_IP = "192.0.2.1"
 COUNT = 130
 
 
-def sim_of(share: float = 1.0) -> ControllerSim:
+def many_zones_sim(share: float = 1.0) -> ControllerSim:
     """Simulate so many zones that planning takes several steps; all share an address."""
     zones = tuple(f"z{i}.example" for i in range(COUNT))
-    shared = endpoint(f"tcp://{SHARED}:80")
+    shared = endpoint(f"tcp://{SHARED_IP}:80")
     lbs = [
         balancer(f"www.{zone}", f"none://10.0.{i // 250}.{i % 250 + 1}:80", shared)
         for i, zone in enumerate(zones)
@@ -42,25 +42,25 @@ def sim_of(share: float = 1.0) -> ControllerSim:
 
 
 def published_count(sim: ControllerSim) -> int:
-    return sum(SHARED in values for _, values in sim.records.values())
+    return sum(SHARED_IP in values for _, values in sim.records.values())
 
 
 def report(sim: ControllerSim, vote: int = DOWN) -> ReportArrived:
     """Build a report with ``vote`` on the shared address."""
     monitors, now = sim.settings.monitors, sim.now
-    votes = bytes(vote if m.host == SHARED else UP for m in monitors.monitors)
+    votes = bytes(vote if m.host == SHARED_IP else UP for m in monitors.monitors)
     return ReportArrived(Report("a1", monitors, votes, now.mono, now.wall))
 
 
 def test_withdrawals_complete_despite_repeated_stalls() -> None:
     """If planning restarted after each stall, nothing would ever be written."""
-    sim = sim_of()
+    sim = many_zones_sim()
     for _ in range(60):
         # The agents are heard again, and there is time for one more step before the next stall.
         queue: deque[Event] = deque([LoopStalled(2.0), report(sim), DeadlineReached()])
         while queue:
             for action in sim.controller.step(queue.popleft(), sim.now):
-                queue.extend(sim._carry_out(action))
+                queue.extend(sim._execute(action))
         sim.now = sim.now.later(2.0)
     assert published_count(sim) == 0
 
@@ -69,13 +69,13 @@ def test_withdrawals_complete_despite_repeated_stalls() -> None:
 def test_withdrawal_limit_covers_a_mass_failure_that_spans_many_steps(
     share: float,
 ) -> None:
-    sim = sim_of(share)
+    sim = many_zones_sim(share)
     sim.feed(report(sim))
     assert COUNT - published_count(sim) == round(share * 2 * COUNT)
 
 
 def test_nothing_is_withdrawn_after_a_stall_that_comes_between_two_steps() -> None:
-    sim = sim_of()
+    sim = many_zones_sim()
     sim.controller.step(report(sim), sim.now)
     sim.controller.step(DeadlineReached(), sim.now)
     assert sim.controller.deadline() == sim.now.mono
@@ -90,7 +90,7 @@ def test_planned_withdrawal_is_cancelled_if_the_endpoint_recovers_first() -> Non
     """The writes are planned and wait for the store. When it responds, only some of the names have
     been evaluated again.
     """
-    sim = sim_of()
+    sim = many_zones_sim()
     sim.hold_commits = True
     sim.feed(report(sim))
     sim.controller.step(report(sim, UP), sim.now)
@@ -103,7 +103,7 @@ def test_planned_withdrawal_is_cancelled_if_the_endpoint_recovers_first() -> Non
 
 def test_many_writes_are_batched_into_few_state_store_records() -> None:
     """Each record carries the whole memory of the guard."""
-    sim = sim_of()
+    sim = many_zones_sim()
     commit_count = len(sim.commits)
     sim.feed(report(sim))
     assert published_count(sim) == 0
@@ -114,7 +114,7 @@ def test_many_writes_are_batched_into_few_state_store_records() -> None:
 
 def test_name_server_responses_do_not_delay_writes() -> None:
     """After a failure the servers of all zones are queried, and the address may recover soon."""
-    sim = sim_of()
+    sim = many_zones_sim()
     sightings = ZoneResultBatch(
         tuple(PublicationChecked(VerificationReport(zone, unasked=("ns",))) for zone in sim.zones)
     )
@@ -122,5 +122,5 @@ def test_name_server_responses_do_not_delay_writes() -> None:
     for _ in range(60):
         for event in (queue.popleft() if queue else DeadlineReached(), sightings):
             for action in sim.controller.step(event, sim.now):
-                queue.extend(sim._carry_out(action))
+                queue.extend(sim._execute(action))
     assert published_count(sim) == 0

@@ -14,11 +14,11 @@ from dnslb.model.state.decision_settings import Settings
 from tests.decide.auto_check_servers import auto_checked_balancer
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
-ONE = balancer("www.example.org", "192.0.2.1", "192.0.2.2")
-TWO = balancer("api.example.org", "192.0.2.3")
+WWW_LB = balancer("www.example.org", "192.0.2.1", "192.0.2.2")
+API_LB = balancer("api.example.org", "192.0.2.3")
 
 
-def keeping(*names: object, **options: object) -> Settings:
+def list_settings(*names: object, **options: object) -> Settings:
     return replace(settings(*names, **options), keeps_monitor_list=True)  # type: ignore[arg-type]
 
 
@@ -27,7 +27,7 @@ def list_updates(actions: list[Action]) -> list[PublishMonitorList]:
 
 
 def test_monitor_list_is_maintained_only_while_holding_the_lease() -> None:
-    sim = ControllerSim(keeping(ONE))
+    sim = ControllerSim(list_settings(WWW_LB))
     assert list_updates(sim.feed(SettingsChanged(sim.settings))) == []
     lease = sim.lease()
     assert list_updates(sim.feed(LeaseChanged(lease))) == [
@@ -41,15 +41,15 @@ def test_monitor_list_is_maintained_only_while_holding_the_lease() -> None:
 
 
 def test_reload_updates_the_stored_monitor_list() -> None:
-    sim = ControllerSim(keeping(ONE)).start()
-    newer = keeping(ONE, TWO)
+    sim = ControllerSim(list_settings(WWW_LB)).start()
+    newer = list_settings(WWW_LB, API_LB)
     assert list_updates(sim.feed(SettingsChanged(newer))) == [
         PublishMonitorList(newer.monitors, sim.lease().token)
     ]
 
 
 def test_no_monitor_list_action_is_emitted_without_a_store() -> None:
-    sim = ControllerSim(settings(ONE))
+    sim = ControllerSim(settings(WWW_LB))
     assert list_updates(sim.feed(SettingsChanged(sim.settings))) == []
     assert list_updates(sim.feed(LeaseChanged(sim.lease()))) == []
 
@@ -57,6 +57,6 @@ def test_no_monitor_list_action_is_emitted_without_a_store() -> None:
 def test_agents_get_the_slowed_checks_of_a_server_with_many_names_at_first_start() -> None:
     names = [auto_checked_balancer("192.0.2.1", name=f"site{i}.example.org") for i in range(11)]
     sim = ControllerSim(settings(*names)).start()
-    pages = [one for one in sim.checked.monitors if one.protocol != "tcp"]
+    pages = [one for one in sim.checked_monitors.monitors if one.protocol != "tcp"]
     assert {one.interval_s for one in pages} == {20.0}
-    assert sim.checked is sim.status.monitors
+    assert sim.checked_monitors is sim.status.monitors

@@ -19,12 +19,12 @@ from tests.decide.controller_sim import ControllerSim, balancer, settings
 
 NAME = "www.example.org"
 ADDRESSES = ("192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::1")
-FOREIGN = {
+FOREIGN_RECORDS = {
     RRsetKey("mail.example.org", "A"): (300, ("192.0.2.77",)),
     RRsetKey("example.org", "A"): (300, ("192.0.2.78",)),
     RRsetKey("xwww.example.org", "A"): (300, ("192.0.2.79",)),
 }
-WALKS = bounds(suppress_health_check=[HealthCheck.too_slow])
+WALK_SETTINGS = bounds(suppress_health_check=[HealthCheck.too_slow])
 
 
 def health_state(votes: tuple[int, ...]) -> str:
@@ -106,17 +106,17 @@ def walks() -> st.SearchStrategy[list[tuple[object, ...]]]:
     )
 
 
-class Walk:
+class RandomWalk:
     """One simulation with random events, and the invariants that must hold after each step."""
 
     def __init__(self, **policy: object) -> None:
         self.policy = policy
-        self.sim = self._new(None)
+        self.sim = self._new_sim(None)
         self.sim.start()
 
-    def _new(self, old_sim: ControllerSim | None) -> ControllerSim:
+    def _new_sim(self, old_sim: ControllerSim | None) -> ControllerSim:
         new_sim = ControllerSim(
-            settings(balancer(NAME, *ADDRESSES, **self.policy)), records=dict(FOREIGN)
+            settings(balancer(NAME, *ADDRESSES, **self.policy)), records=dict(FOREIGN_RECORDS)
         )
         if old_sim is not None:
             new_sim.records, new_sim.state, new_sim.now = (
@@ -128,7 +128,7 @@ class Walk:
 
     def take(self, step: tuple[object, ...]) -> None:
         sim = self.sim
-        plan_count = len(sim.applied)
+        plan_count = len(sim.applied_plans)
         match step:
             case ("vote", str(agent), str(address), str(vote)):
                 sim.vote(agent, {address: vote})
@@ -141,24 +141,24 @@ class Walk:
             case ("pause" | "resume" as kind,):
                 sim.command(kind)
             case ("approve",):
-                sim.command("approve", *sim.held())
+                sim.command("approve", *sim.held_ids())
             case ("fail write", kind):
                 failure = Failure(kind, "the provider is ill")  # type: ignore[arg-type]
-                sim.fail_write.append(failure)
+                sim.write_failures.append(failure)
             case ("fail read",):
-                sim.fail_read.append(Failure("temporary", "the provider is ill"))
+                sim.read_failures.append(Failure("temporary", "the provider is ill"))
             case ("fail commit",):
-                sim.fail_commit.append("no space left on device")
+                sim.commit_errors.append("no space left on device")
             case ("restart",):
-                self.sim = self._new(sim).start()
+                self.sim = self._new_sim(sim).start()
                 plan_count = 0
-        self.check(self.sim.applied[plan_count:], step)
+        self.check(self.sim.applied_plans[plan_count:], step)
 
     def check(self, plans: list[Plan], step: tuple[object, ...]) -> None:
         sim = self.sim
-        for key, record in FOREIGN.items():
+        for key, record in FOREIGN_RECORDS.items():
             assert sim.records[key] == record
-        owned = {key for key in sim.records if key not in FOREIGN}
+        owned = {key for key in sim.records if key not in FOREIGN_RECORDS}
         assert {key.name for key in owned} <= {NAME}
         assert all(c.key.name == NAME for plan in plans for c in plan.changes), step
         if plans:
@@ -167,28 +167,28 @@ class Walk:
             assert set(addresses) <= set(ADDRESSES)
 
 
-@WALKS
+@WALK_SETTINGS
 @given(walks())
 def test_no_event_sequence_changes_foreign_records_or_empties_the_name(
     steps: list[tuple[object, ...]],
 ) -> None:
-    walk = Walk()
+    walk = RandomWalk()
     for step in steps:
         walk.take(step)
 
 
-@WALKS
+@WALK_SETTINGS
 @given(walks())
 def test_healthy_addresses_are_republished_after_any_event_sequence(
     steps: list[tuple[object, ...]],
 ) -> None:
-    walk = Walk()
+    walk = RandomWalk()
     for step in steps:
         walk.take(step)
     sim = walk.sim
-    sim.fail_write.clear()
-    sim.fail_read.clear()
-    sim.fail_commit.clear()
+    sim.write_failures.clear()
+    sim.read_failures.clear()
+    sim.commit_errors.clear()
     for address in ADDRESSES:
         sim.command("clear", address)
     sim.command("resume")
@@ -201,7 +201,7 @@ def test_healthy_addresses_are_republished_after_any_event_sequence(
     assert set(sim.dns(NAME) + sim.dns(NAME, "AAAA")) == set(ADDRESSES), "it stays so"
 
 
-@WALKS
+@WALK_SETTINGS
 @given(st.permutations(range(3)), st.permutations(range(4)))
 def test_result_is_independent_of_the_order_of_agents_and_addresses(
     agents: list[int], addresses: list[int]
@@ -218,12 +218,12 @@ def test_result_is_independent_of_the_order_of_agents_and_addresses(
         for i in order:
             sim.vote(f"a{i + 1}", {"192.0.2.1": "down", "2001:db8::1": "down"})
         outcomes.append(
-            (sim.records, {c.key: c.after for p in sim.applied[-1:] for c in p.changes})
+            (sim.records, {c.key: c.after for p in sim.applied_plans[-1:] for c in p.changes})
         )
     assert outcomes[0] == outcomes[1]
 
 
-@WALKS
+@WALK_SETTINGS
 @given(st.sets(st.integers(1, 20)), st.sampled_from([0.0, 0.25, 0.5, 0.9]))
 def test_withdrawals_per_window_never_exceed_the_limit(dead: set[int], share: float) -> None:
     addresses = [f"192.0.2.{i}" for i in range(1, 21)]

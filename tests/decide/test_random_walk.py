@@ -1,4 +1,4 @@
-"""Random event sequences, with each invariant checked after every step (`random_walk.Walk`).
+"""Random event sequences, with each invariant checked after every step (`random_walk.RandomWalk`).
 
 Each seed gives the same sequence in every run. A failure prints its seed and its events.
 """
@@ -7,15 +7,15 @@ from __future__ import annotations
 
 import pytest
 
-from tests.decide.random_walk import Walk
+from tests.decide.random_walk import RandomWalk
 
 STEPS = 150
 
 
-def walk(seed: int, steps: int) -> Walk:
-    random_walk = Walk(seed, compares=seed % 3 > 0, fenced=seed % 2 > 0)
+def run_walk(seed: int, steps: int) -> RandomWalk:
+    random_walk = RandomWalk(seed, compares=seed % 3 > 0, fenced=seed % 2 > 0)
     try:
-        random_walk.go(steps)
+        random_walk.run_events(steps)
         random_walk.trace.append("heal")
         random_walk.heal()
     except AssertionError as error:
@@ -32,7 +32,7 @@ def walk(seed: int, steps: int) -> Walk:
 )
 def test_invariants_hold_over_random_event_sequences(part: int) -> None:
     for seed in range(part * 6, part * 6 + 6):
-        assert walk(seed, STEPS).records, "all that lives is published in the end"
+        assert run_walk(seed, STEPS).records, "all that lives is published in the end"
 
 
 @pytest.mark.parametrize(
@@ -45,4 +45,4 @@ def test_invariants_hold_over_random_event_sequences(part: int) -> None:
 )
 def test_invariants_hold_over_many_long_random_event_sequences(seeds: range) -> None:
     for seed in seeds:
-        assert walk(seed, 600).records
+        assert run_walk(seed, 600).records

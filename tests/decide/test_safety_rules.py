@@ -19,60 +19,62 @@ from dnslb.model.dns.records import Capabilities, Change, Plan, RRset, RRsetKey
 from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.model.votes.health import Report
 from tests.decide.controller_sim import ControllerSim, balancer, settings
-from tests.decide.healthy_setup import NAME, THREE, start_sim
+from tests.decide.healthy_setup import NAME, THREE_IPS, start_sim
 
 
 def test_new_leader_waits_for_old_writes_to_time_out_before_writing() -> None:
     """Rule 2.4 of `safety.md`."""
     shared = Capabilities(shared=True, write_s_max=10.0)
-    sim = ControllerSim(settings(balancer(NAME, *THREE), capabilities=shared)).start(lease=False)
+    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), capabilities=shared)).start(
+        lease=False
+    )
     sim.vote_all("up")
     sim.wait(4)
     sim.feed(LeaseChanged(sim.lease(clean=False)))
     sim.wait(9.9)
-    assert sim.applied == []
+    assert sim.applied_plans == []
     sim.wait(0.2)
-    assert sim.dns(NAME) == THREE
+    assert sim.dns(NAME) == THREE_IPS
 
 
 def test_new_lease_rereads_the_zone_even_without_a_marker() -> None:
     """Rule 3.1 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE))).start()
+    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS))).start()
     sim.vote_all("up")
     sim.wait(4)
     sim.feed(LeaseChanged(None))
-    sim.publish(NAME, *THREE[:2])
+    sim.publish(NAME, *THREE_IPS[:2])
     sim.hold_reads = True
     sim.feed(LeaseChanged(sim.lease(term=1, nonce="n2")))
-    sim.vote_all({THREE[0]: "down"})
-    assert len(sim.applied) == 1
+    sim.vote_all({THREE_IPS[0]: "down"})
+    assert len(sim.applied_plans) == 1
     sim.finish_read()
-    assert sim.dns(NAME) == THREE[1:]
+    assert sim.dns(NAME) == THREE_IPS[1:]
     assert "write-failed" not in dict(sim.log)
 
 
 def test_follower_neither_reads_nor_writes_zones() -> None:
     """Rule 3.1 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE)))
+    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS)))
     sim.hold_reads = True
     sim.start(lease=False)
     sim.vote_all("up")
     sim.wait(60)
-    assert (sim.reads_held, sim.applied, sim.commits) == ([], [], [])
+    assert (sim.pending_reads, sim.applied_plans, sim.commits) == ([], [], [])
     view = sim.status.loadbalancers[NAME]
-    assert view.desired == THREE
+    assert view.desired == THREE_IPS
 
 
 def test_nothing_is_written_before_a_full_round_of_a_quorum() -> None:
     """Rule 3.2 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE))).start()
+    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS))).start()
     sim.vote("a1", "up")
     sim.vote("a2", "up", complete=False)
     sim.wait(4)
-    assert sim.applied == []
+    assert sim.applied_plans == []
     assert sim.status.gate is not None
     sim.vote("a2", "up")
-    assert sim.dns(NAME) == THREE
+    assert sim.dns(NAME) == THREE_IPS
 
 
 def test_after_a_long_stall_withdrawals_wait_for_a_new_round() -> None:
@@ -82,12 +84,12 @@ def test_after_a_long_stall_withdrawals_wait_for_a_new_round() -> None:
     sim.feed(LoopStalled(5.0))
     sim.now = sim.now.later(0.1)
     sim.vote("a2", {"192.0.2.1": "down"}, complete=False)
-    assert sim.dns(NAME) == THREE
+    assert sim.dns(NAME) == THREE_IPS
     sim.vote("a1", {})
-    assert sim.dns(NAME) == THREE
+    assert sim.dns(NAME) == THREE_IPS
     sim.feed(LoopStalled(5.0))  # begins no other round
     sim.vote("a2", {})
-    assert sim.dns(NAME) == THREE[1:]
+    assert sim.dns(NAME) == THREE_IPS[1:]
 
 
 def test_round_reported_after_a_stall_but_before_its_handling_counts() -> None:
@@ -98,7 +100,7 @@ def test_round_reported_after_a_stall_but_before_its_handling_counts() -> None:
     sim.feed(LoopStalled(5.0, ended_mono))
     for agent in ("a1", "a2"):
         sim.vote(agent, {"192.0.2.1": "down"}, arrived_mono=ended_mono + 0.1)
-    assert sim.dns(NAME) == THREE[1:]
+    assert sim.dns(NAME) == THREE_IPS[1:]
 
 
 def test_a_short_stall_delays_no_withdrawal() -> None:
@@ -107,14 +109,14 @@ def test_a_short_stall_delays_no_withdrawal() -> None:
     sim.vote("a1", {"192.0.2.1": "down"})
     sim.feed(LoopStalled(1.9))
     sim.vote("a2", {"192.0.2.1": "down"}, complete=False)
-    assert sim.dns(NAME) == THREE[1:]
+    assert sim.dns(NAME) == THREE_IPS[1:]
 
 
 @pytest.mark.parametrize("told_first", [False, True])
 @pytest.mark.parametrize("after_s", [0.1, 1.6])
 def test_stalled_time_does_not_count_toward_down_after(after_s: float, told_first: bool) -> None:
     """Rule 3.2 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE, down_after_s=2.0))).start()
+    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS, down_after_s=2.0))).start()
     sim.vote_all("up")
     sim.wait(4)
     sim.vote_all({"192.0.2.1": "down"})
@@ -124,32 +126,32 @@ def test_stalled_time_does_not_count_toward_down_after(after_s: float, told_firs
         sim.vote("a3", {})
     sim.feed(LoopStalled(1.5))
     sim.wait(1.7 - after_s)
-    assert sim.dns(NAME) == THREE
+    assert sim.dns(NAME) == THREE_IPS
     sim.wait(0.5)
-    assert sim.dns(NAME) == THREE[1:]
+    assert sim.dns(NAME) == THREE_IPS[1:]
 
 
 def test_repeated_short_stalls_do_not_postpone_down_after_forever() -> None:
     """Rule 3.2 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE, down_after_s=2.0))).start()
+    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS, down_after_s=2.0))).start()
     sim.vote_all("up")
     sim.wait(4)
     sim.vote_all({"192.0.2.1": "down"})
     for _ in range(25):
         sim.now = sim.now.later(0.5)
         sim.feed(LoopStalled(0.5))
-    assert sim.dns(NAME) == THREE[1:]
+    assert sim.dns(NAME) == THREE_IPS[1:]
 
 
 @pytest.mark.parametrize("adopt", [False, True])
 def test_unmanaged_record_is_held_unless_adopt_existing_is_set(adopt: bool) -> None:
     """Rule 3.3 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE), adopt_existing=adopt))
+    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), adopt_existing=adopt))
     sim.publish(NAME, "198.51.100.1")
     sim.start()
     sim.vote_all("up")
     sim.wait(4)
-    assert sim.dns(NAME) == (THREE if adopt else ("198.51.100.1",))
+    assert sim.dns(NAME) == (THREE_IPS if adopt else ("198.51.100.1",))
 
 
 def test_name_removed_from_the_config_keeps_its_records() -> None:
@@ -158,23 +160,23 @@ def test_name_removed_from_the_config_keeps_its_records() -> None:
     sim.settings = settings(balancer("api.example.org", "192.0.2.9"))
     sim.feed(SettingsChanged(sim.settings))
     sim.wait(600)
-    assert sim.dns(NAME) == THREE
+    assert sim.dns(NAME) == THREE_IPS
     assert "released" in sim.kinds()
     assert sim.command("release", NAME).ok
     assert "released" not in sim.kinds()
-    assert sim.dns(NAME) == THREE
+    assert sim.dns(NAME) == THREE_IPS
 
 
 def test_records_shadowed_by_another_zone_stay_owned() -> None:
     """Rule 3.10 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE, when_all_down="none"))).start()
+    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS, when_all_down="none"))).start()
     sim.vote_all("up")
     sim.wait(4)
     sim.hidden = frozenset((NAME,))
     sim.command("sync")
     sim.vote_all("down")
     sim.wait(4)
-    assert sim.dns(NAME) == THREE
+    assert sim.dns(NAME) == THREE_IPS
     sim.hidden = frozenset()
     sim.command("sync")
     assert sim.dns(NAME) == ()
@@ -182,24 +184,24 @@ def test_records_shadowed_by_another_zone_stay_owned() -> None:
 
 def test_dry_run_writes_nothing_stores_nothing_and_refuses_commands() -> None:
     """Rule 3.7 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE), dry_run=True)).start(lease=False)
+    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), dry_run=True)).start(lease=False)
     sim.vote_all("up")
     sim.wait(4)
-    assert (sim.applied, sim.commits) == ([], [])
+    assert (sim.applied_plans, sim.commits) == ([], [])
     assert [v.state for v in sim.status.changes] == ["pending"]
     assert not sim.command("drain", "192.0.2.1").ok
 
 
 def test_dry_run_writes_nothing_even_with_the_lease() -> None:
     """Rule 3.7 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE), dry_run=True)).start(lease=True)
+    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), dry_run=True)).start(lease=True)
     sim.vote_all("up")
     sim.wait(4)
-    assert sim.applied == []
+    assert sim.applied_plans == []
 
 
 def report(**options: object) -> Report:
-    monitors = MonitorList.of([balancer(NAME, *THREE)])
+    monitors = MonitorList.of([balancer(NAME, *THREE_IPS)])
     fields: dict[str, object] = {"arrived_mono": 1000.0, "arrived_wall": 5000.0, **options}
     return Report("a1", monitors, b"\1\1\1", **fields)  # type: ignore[arg-type]
 
@@ -225,7 +227,7 @@ def test_large_agent_clock_skew_raises_an_alert() -> None:
     sim.wait(15)
     alert = next(r for r in sim.status.attention if r.subject == "a3")
     assert "clock" in alert.sentence
-    assert sim.dns(NAME) == THREE
+    assert sim.dns(NAME) == THREE_IPS
 
 
 def test_older_report_does_not_replace_a_newer_one() -> None:
@@ -233,26 +235,26 @@ def test_older_report_does_not_replace_a_newer_one() -> None:
     sim = start_sim()
     sim.vote("a1", {"192.0.2.1": "down"})
     sim.vote("a2", {"192.0.2.1": "down"}, age_s=20.0)
-    assert sim.dns(NAME) == THREE
+    assert sim.dns(NAME) == THREE_IPS
 
 
 def test_pause_takes_precedence_over_force_and_force_over_health() -> None:
     """Rule 4.3 of `safety.md`."""
     sim = start_sim()
     assert sim.command("force-down", "192.0.2.1").ok
-    assert sim.dns(NAME) == THREE[1:]
+    assert sim.dns(NAME) == THREE_IPS[1:]
     assert sim.command("force-up", "192.0.2.1").ok
     sim.vote_all({"192.0.2.1": "down"})
-    assert sim.dns(NAME) == THREE
+    assert sim.dns(NAME) == THREE_IPS
     assert sim.command("pause").ok
     assert sim.command("force-down", "192.0.2.1").ok
-    assert sim.dns(NAME) == THREE
+    assert sim.dns(NAME) == THREE_IPS
 
 
 def test_force_takes_precedence_over_drain() -> None:
     """Rule 4.3: the endpoints of one address have different overrides."""
     web, mail = "tcp://192.0.2.1:80", "tcp://192.0.2.1:25"
-    sim = ControllerSim(settings(balancer(NAME, web, mail, *THREE[1:]))).start()
+    sim = ControllerSim(settings(balancer(NAME, web, mail, *THREE_IPS[1:]))).start()
     sim.vote_all("up")
     sim.wait(4)
     assert sim.command("drain", web).ok
@@ -263,7 +265,7 @@ def test_force_takes_precedence_over_drain() -> None:
 
 def test_min_published_keeps_the_most_recently_healthy_addresses() -> None:
     """Rule 4.3 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE, min_published=2))).start()
+    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS, min_published=2))).start()
     sim.vote_all("up")
     sim.wait(4)
     sim.vote_all({"192.0.2.1": "down"})
@@ -274,11 +276,11 @@ def test_min_published_keeps_the_most_recently_healthy_addresses() -> None:
 
 def test_drain_is_exempt_from_the_withdrawal_limit() -> None:
     """Rule 4.4 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE, max_withdraw=0.0))).start()
+    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS, max_withdraw=0.0))).start()
     sim.vote_all("up")
     sim.wait(4)
     sim.vote_all({"192.0.2.1": "down"})
-    assert sim.dns(NAME) == THREE
+    assert sim.dns(NAME) == THREE_IPS
     assert sim.command("drain", "192.0.2.2").ok
     assert sim.dns(NAME) == ("192.0.2.1", "192.0.2.3")
 
@@ -301,7 +303,7 @@ def test_guard_state_is_stored_before_a_withdrawal_is_sent() -> None:
     window = sim.state.checkpoint.guard.window
     assert window is not None
     assert (NAME, "192.0.2.1") in window.withdrawn
-    sim.fail_commit.append("no space left on device")
+    sim.commit_errors.append("no space left on device")
     sim.vote_all({"192.0.2.2": "down"})
     assert sim.dns(NAME) == ("192.0.2.2", "192.0.2.3")
     assert "state-store" in sim.kinds()
@@ -316,7 +318,7 @@ def test_plan_that_waited_for_its_commit_keeps_its_creation_time() -> None:
     sim.wait(1)
     sim.finish_commits()
     assert sim.dns(NAME) == ("192.0.2.2", "192.0.2.3")
-    assert sim.applied[-1].made_boot == made_boot
+    assert sim.applied_plans[-1].made_boot == made_boot
 
 
 @pytest.mark.parametrize(
@@ -334,34 +336,34 @@ def test_unchanged_plan_keeps_its_creation_time(second_failure: str, is_new_plan
     sim.vote(third, {"192.0.2.1": "down", second_failure: "down"})
     sim.finish_commits()
     assert "192.0.2.1" not in sim.dns(NAME)
-    assert sim.applied[-1].made_boot == made_boot + (0.01 if is_new_plan else 0.0)
+    assert sim.applied_plans[-1].made_boot == made_boot + (0.01 if is_new_plan else 0.0)
 
 
 def test_an_approval_is_for_exactly_what_was_shown() -> None:
     """Rule 4.6 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE, max_withdraw=0.0))).start()
+    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS, max_withdraw=0.0))).start()
     sim.vote_all("up")
     sim.wait(4)
     sim.vote_all({"192.0.2.1": "down"})
-    (held_id,) = sim.held()
+    (held_id,) = sim.held_ids()
     sim.vote_all({"192.0.2.2": "down"})
-    assert sim.held() != [held_id]
+    assert sim.held_ids() != [held_id]
     assert not sim.command("approve", held_id).ok
-    assert sim.dns(NAME) == THREE
-    assert sim.command("approve", *sim.held()).ok
+    assert sim.dns(NAME) == THREE_IPS
+    assert sim.command("approve", *sim.held_ids()).ok
     assert sim.dns(NAME) == ("192.0.2.3",)
     assert not sim.state.operator.approvals
 
 
 def test_change_that_is_held_again_needs_a_new_approval() -> None:
     """Rule 4.6 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE, max_withdraw=0.0))).start()
+    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS, max_withdraw=0.0))).start()
     sim.vote_all("up")
     sim.wait(4)
     held_ids = []
     for _ in range(2):
         sim.vote_all({"192.0.2.1": "down"})
-        held_ids += sim.held()
+        held_ids += sim.held_ids()
         sim.vote_all("up")
         sim.wait(4)
     assert len(set(held_ids)) == 2
@@ -369,15 +371,15 @@ def test_change_that_is_held_again_needs_a_new_approval() -> None:
 
 def test_approval_expires_after_ten_minutes() -> None:
     """Rule 4.6 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE, max_withdraw=0.0))).start()
+    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS, max_withdraw=0.0))).start()
     sim.vote_all("up")
     sim.wait(4)
     sim.vote_all({"192.0.2.1": "down"})
     assert sim.command("pause").ok
-    assert sim.command("approve", *sim.held()).ok or sim.dns(NAME) == THREE
+    assert sim.command("approve", *sim.held_ids()).ok or sim.dns(NAME) == THREE_IPS
     sim.wait(601)
     assert sim.command("resume").ok
-    assert sim.dns(NAME) == THREE
+    assert sim.dns(NAME) == THREE_IPS
 
 
 def test_each_flap_doubles_the_recovery_delay_and_stability_halves_it() -> None:
@@ -388,7 +390,7 @@ def test_each_flap_doubles_the_recovery_delay_and_stability_halves_it() -> None:
         sim.vote_all({"192.0.2.1": "down"})
         sim.vote_all({"192.0.2.1": "up"})
         start_mono = sim.now.mono
-        while sim.dns(NAME) != THREE:
+        while sim.dns(NAME) != THREE_IPS:
             sim.wait(0.5)
         waits.append(sim.now.mono - start_mono)
     assert waits == pytest.approx([0, 6, 12], abs=1)
@@ -396,14 +398,14 @@ def test_each_flap_doubles_the_recovery_delay_and_stability_halves_it() -> None:
     sim.vote_all({"192.0.2.1": "down"})
     sim.vote_all({"192.0.2.1": "up"})
     sim.wait(3.5)
-    assert sim.dns(NAME) == THREE
+    assert sim.dns(NAME) == THREE_IPS
 
 
 def test_exception_in_one_load_balancer_freezes_only_that_one(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Rule 4.8 of `safety.md`."""
-    lbs = (balancer(NAME, *THREE), balancer("api.example.org", "192.0.2.9", "192.0.2.10"))
+    lbs = (balancer(NAME, *THREE_IPS), balancer("api.example.org", "192.0.2.9", "192.0.2.10"))
     sim = ControllerSim(settings(*lbs)).start()
     sim.vote_all("up")
     sim.wait(4)
@@ -417,7 +419,7 @@ def test_exception_in_one_load_balancer_freezes_only_that_one(
 
     monkeypatch.setattr(Balancer, "evaluate", failing_evaluate)
     sim.vote_all({"192.0.2.1": "down", "192.0.2.9": "down"})
-    assert sim.dns(NAME) == THREE
+    assert sim.dns(NAME) == THREE_IPS
     assert sim.dns("api.example.org") == ("192.0.2.10",)
     assert "frozen" in sim.kinds()
 
@@ -425,9 +427,9 @@ def test_exception_in_one_load_balancer_freezes_only_that_one(
 def test_expired_drain_is_removed_and_the_address_is_republished() -> None:
     sim = start_sim()
     assert sim.command("drain", "192.0.2.1", expires_wall=sim.now.wall + 60).ok
-    assert sim.dns(NAME) == THREE[1:]
+    assert sim.dns(NAME) == THREE_IPS[1:]
     sim.wait(61)
-    assert sim.dns(NAME) == THREE
+    assert sim.dns(NAME) == THREE_IPS
     assert not sim.state.operator.overrides
 
 
@@ -435,12 +437,12 @@ def test_without_the_lease_nothing_is_written() -> None:
     sim = start_sim()
     sim.feed(LeaseChanged(None))
     sim.vote_all({"192.0.2.1": "down"})
-    assert sim.dns(NAME) == THREE
+    assert sim.dns(NAME) == THREE_IPS
     expired_lease = Lease(
         "here", FencingToken("owner", 1, 0, "n2"), good_until_boot=sim.now.boot - 1
     )
     sim.feed(LeaseChanged(expired_lease))
-    assert sim.dns(NAME) == THREE
+    assert sim.dns(NAME) == THREE_IPS
 
 
 KEY = RRsetKey(NAME, "A")
@@ -451,11 +453,11 @@ KEY = RRsetKey(NAME, "A")
     [
         (Change(KEY, RRset(KEY, 60, ("192.0.2.1",)), None, "r", "health"), "without a reason"),
         (
-            Change(RRsetKey("x.example.org", "A"), None, RRset(KEY, 60, THREE), "r", "health"),
+            Change(RRsetKey("x.example.org", "A"), None, RRset(KEY, 60, THREE_IPS), "r", "health"),
             "does not manage",
         ),
         (
-            Change(RRsetKey(NAME, "MX"), None, RRset(KEY, 60, THREE), "r", "health"),
+            Change(RRsetKey(NAME, "MX"), None, RRset(KEY, 60, THREE_IPS), "r", "health"),
             "not an A, AAAA or CNAME record",
         ),
         (
@@ -471,6 +473,6 @@ def test_plan_check_rejects_invalid_changes(change: Change, message: str) -> Non
 
 
 def test_plan_check_rejects_a_name_outside_its_zone() -> None:
-    change = Change(KEY, None, RRset(KEY, 60, THREE), "r", "health")
+    change = Change(KEY, None, RRset(KEY, 60, THREE_IPS), "r", "health")
     with pytest.raises(PlanRefused, match="outside"):
         Plan("example.net", (change,), 0).check({NAME})

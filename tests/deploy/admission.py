@@ -12,12 +12,12 @@ from tests.patience import poll_attempts
 from tests.system.kubernetes.kube_namespace import Namespace, Object
 
 
-def dry_run(kube: Namespace, found: Object) -> httpx.Response:
+def dry_run(kube: Namespace, manifest: Object) -> httpx.Response:
     """Submit an object to the test's namespace by server-side apply, as Helm 4 and Flux do."""
-    metadata = {**found["metadata"], "namespace": kube.name}
+    metadata = {**manifest["metadata"], "namespace": kube.name}
     return kube.admin.patch(
-        kube.path(found["kind"], metadata["name"]),
-        content=json.dumps({**found, "metadata": metadata}),
+        kube.path(manifest["kind"], metadata["name"]),
+        content=json.dumps({**manifest, "metadata": metadata}),
         params={"dryRun": "All", "fieldManager": "tests", "fieldValidation": "Strict"},
         headers={"Content-Type": "application/apply-patch+yaml"},
     )
@@ -25,10 +25,10 @@ def dry_run(kube: Namespace, found: Object) -> httpx.Response:
 
 def assert_accepted(kube: Namespace, objects: Iterable[Object]) -> None:
     """Assert that the server accepts the objects, and their pods, without a warning."""
-    for found in objects:
-        pods = [_pod_of(kube, found)] if "template" in found.get("spec", {}) else []
-        for submitted in (found, *pods):
-            response = dry_run(kube, submitted)
+    for manifest in objects:
+        pods = [_pod_of(kube, manifest)] if "template" in manifest.get("spec", {}) else []
+        for resource in (manifest, *pods):
+            response = dry_run(kube, resource)
             assert response.is_success, response.text
             assert "Warning" not in response.headers, response.headers["Warning"]
 
@@ -48,19 +48,19 @@ def _pod_of(kube: Namespace, workload: Object) -> Object:
 
 def define_prometheus_kinds(kube: Namespace) -> None:
     """Register the Prometheus operator's kinds, without their schemas. Tests may share them."""
-    group = "monitoring.coreos.com"
+    api_group = "monitoring.coreos.com"
     schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
     for kind in ("PrometheusRule", "ServiceMonitor"):
         plural = f"{kind.lower()}s"
         spec = {
-            "group": group,
+            "group": api_group,
             "scope": "Namespaced",
             "names": {"kind": kind, "plural": plural},
             "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}],
         }
         response = kube.admin.post(
             "/apis/apiextensions.k8s.io/v1/customresourcedefinitions",
-            json={"metadata": {"name": f"{plural}.{group}"}, "spec": spec},
+            json={"metadata": {"name": f"{plural}.{api_group}"}, "spec": spec},
         )
         assert response.status_code in (201, 409), response.text
         assert any(kube.admin.get(kube.path(kind)).is_success for _ in poll_attempts())

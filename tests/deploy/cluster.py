@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from tests.deploy.guides import Reply
-from tests.deploy.manifests import Object, Pod
+from tests.deploy.manifests import Manifest, Pod
 from tests.deploy.pods import RunningPod
 from tests.deploy.sandbox import Sandbox
 from tests.deploy.virtual_network import GATEWAY, Switch
@@ -23,31 +23,31 @@ from tests.system.kubernetes.kube_namespace import Namespace
 from tests.system.raft.harness import RETRYABLE_ERROR
 from tests.system.servers.kube_apiserver import IN_CLUSTER_NAME
 
-SERVICE_ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
-WORKLOADS = ("StatefulSet", "Deployment")
+SERVICE_ACCOUNT_DIR = "/var/run/secrets/kubernetes.io/serviceaccount"
+WORKLOAD_KINDS = ("StatefulSet", "Deployment")
 # A new Lease has no holder for its duration; 15 s is too long for a test.
-SHORT_LEASE = {"K8S_LEASE_DURATION": "5", "K8S_RENEW_DEADLINE": "4", "K8S_RETRY_PERIOD": "0.5"}
+SHORT_LEASE_ENV = {"K8S_LEASE_DURATION": "5", "K8S_RENEW_DEADLINE": "4", "K8S_RETRY_PERIOD": "0.5"}
 # Errors that an operator would retry: a busy machine loses leaders, and stalls a plan.
-AGAIN = re.compile(f"{RETRYABLE_ERROR.pattern}|after an event loop stall")
+RETRY_PATTERN = re.compile(f"{RETRYABLE_ERROR.pattern}|after an event loop stall")
 
 
 class Cluster:
     """The objects of one namespace, and their pods.
 
-    ``pods`` are the workload's, by name. ``runs`` is whether they are started; a command in a pod
-    that is not started always succeeds. ``kept`` has the volumes of earlier members, by name.
+    ``pods`` are the workload's, by name. ``runs_pods`` is whether they are started; a command in a pod
+    that is not started always succeeds. ``persistent_dirs`` has the volumes of earlier members, by name.
     """
 
     def __init__(
-        self, kube: Namespace, seal: Callable[..., Sandbox], switch: Switch, directory: Path
+        self, kube: Namespace, make_sandbox: Callable[..., Sandbox], switch: Switch, directory: Path
     ) -> None:
         self.kube = kube
-        self._seal, self._switch, self._directory = seal, switch, directory
+        self._make_sandbox, self._switch, self._directory = make_sandbox, switch, directory
         self.pods: dict[str, RunningPod] = {}
-        self.runs = True
-        self.kept: Mapping[str, Mapping[str, Path]] = {}
-        self._templates: list[Object] = []
-        self._relay = TcpRelay(kube.server.port, switch.place(GATEWAY))
+        self.runs_pods = True
+        self.persistent_dirs: Mapping[str, Mapping[str, Path]] = {}
+        self._templates: list[Manifest] = []
+        self._relay = TcpRelay(kube.server.port, switch.netns_at(GATEWAY))
         kube.create(
             "ConfigMap", "kube-root-ca.crt", data={"ca.crt": kube.server.ca_file.read_text()}
         )
@@ -69,7 +69,7 @@ class Cluster:
                 return self._execute(target, command)
             case ["rollout", "status", target]:
                 self._check(target)
-                for pod in self.pods.values() if self.runs else ():
+                for pod in self.pods.values() if self.runs_pods else ():
                     pod.wait_probes(self._switch)
             case ["rollout", "undo", target]:
                 self._check(target)
@@ -81,11 +81,11 @@ class Cluster:
                 assert name.removeprefix("data-") in self.pods
                 json.loads(patch)
             case ["delete", "pod", "-l", "app.kubernetes.io/instance=dnslb"]:
-                running = [pod for pod in self.pods.values() if pod.is_started]
-                for pod in running:
+                running_pods = [pod for pod in self.pods.values() if pod.is_started]
+                for pod in running_pods:
                     pod.terminate()
-                for pod in running:
-                    pod.wait_end()
+                for pod in running_pods:
+                    pod.wait_exit()
                 self._start_pods()
             case ["delete", "pvc", *names, "--wait=false"]:
                 assert {name.removeprefix("data-") for name in names} < self.pods.keys()
@@ -97,11 +97,11 @@ class Cluster:
 
     def _run(self, program: str, argv: list[str], directory: Path, stdin: str) -> Reply:
         namespace = self.kube.name
-        words = [namespace if word == "dns" else word for word in argv]
-        done = self.kube.run(program, *words, stdin=stdin, cwd=directory)
+        args = [namespace if arg == "dns" else arg for arg in argv]
+        result = self.kube.run(program, *args, stdin=stdin, cwd=directory)
         self._reconcile()
-        printed = done.stdout.replace(f"-n {namespace} ", "-n dns ")
-        return Reply(done.returncode, printed, done.stderr)
+        output = result.stdout.replace(f"-n {namespace} ", "-n dns ")
+        return Reply(result.returncode, output, result.stderr)
 
     def _check(self, target: str) -> None:
         """Assert that there is such a workload."""
@@ -113,18 +113,18 @@ class Cluster:
         if kind:
             self._check(target)
         pod = next(iter(self.pods.values())) if kind else self.pods[name]
-        if not self.runs:
+        if not self.runs_pods:
             return Reply()
         for in_time in poll_attempts():
-            done = pod.run(*command)
-            if not in_time or done.returncode == 0 or not AGAIN.search(done.stderr):
+            result = pod.run(*command)
+            if not in_time or result.returncode == 0 or not RETRY_PATTERN.search(result.stderr):
                 break
-        return Reply(done.returncode, done.stdout, done.stderr)
+        return Reply(result.returncode, result.stdout, result.stderr)
 
     # ------------------------------------------------------------------------ what controllers do
 
-    def _workloads(self) -> list[Object]:
-        return [found for kind in WORKLOADS for found in self.kube.list_objects(kind)]
+    def _workloads(self) -> list[Manifest]:
+        return [workload for kind in WORKLOAD_KINDS for workload in self.kube.list_objects(kind)]
 
     def _reconcile(self) -> None:
         for workload in self._workloads():
@@ -134,44 +134,44 @@ class Cluster:
                 self._make_pods(workload)
                 self._start_pods()
 
-    def _make_pods(self, workload: Object) -> None:
+    def _make_pods(self, workload: Manifest) -> None:
         names = [f"{workload['metadata']['name']}-{i}" for i in range(workload["spec"]["replicas"])]
-        addresses = {name: f"10.1.0.{number}" for number, name in enumerate(names, 1)}
+        addresses = {name: f"10.1.0.{octet}" for octet, name in enumerate(names, 1)}
         service = workload["spec"].get("serviceName", "")
         hosts = {f"{name}.{service}": address for name, address in addresses.items()}
         for name, address in addresses.items():
             pod = Pod(workload, name, self.kube.name)
             self.pods[name] = RunningPod(
-                self._seal,
+                self._make_sandbox,
                 pod,
                 self.kube.list_objects("ConfigMap"),
                 address,
                 self._directory / f"{name}.log",
                 secrets=self._secrets(),
-                more=self._service_account(pod),
+                extra_files=self._service_account(pod),
                 names={**hosts, IN_CLUSTER_NAME: GATEWAY},
-                kept=self.kept.get(name),
+                persistent_dirs=self.persistent_dirs.get(name),
             )
 
     def _start_pods(self) -> None:
-        maps = {
-            found["metadata"]["name"]: found["data"]
-            for found in self.kube.list_objects("ConfigMap")
+        config_maps = {
+            config_map["metadata"]["name"]: config_map["data"]
+            for config_map in self.kube.list_objects("ConfigMap")
         }
         (workload,) = self._workloads()
-        variables = {
+        extra_env = {
             "KUBERNETES_SERVICE_HOST": IN_CLUSTER_NAME,
             "KUBERNETES_SERVICE_PORT": str(self._relay.port),
-            **(SHORT_LEASE if workload["kind"] == "Deployment" else {}),
+            **(SHORT_LEASE_ENV if workload["kind"] == "Deployment" else {}),
         }
-        for name, pod in self.pods.items() if self.runs else ():
+        for name, pod in self.pods.items() if self.runs_pods else ():
             pod.pod = Pod(workload, name, self.kube.name)
-            pod.start(self._switch, config_maps=maps, more=variables)
+            pod.start(self._switch, config_maps=config_maps, extra_env=extra_env)
 
     def _secrets(self) -> dict[str, dict[str, bytes]]:
         return {
-            found["metadata"]["name"]: {k: base64.b64decode(v) for k, v in found["data"].items()}
-            for found in self.kube.list_objects("Secret")
+            secret["metadata"]["name"]: {k: base64.b64decode(v) for k, v in secret["data"].items()}
+            for secret in self.kube.list_objects("Secret")
         }
 
     def _service_account(self, pod: Pod) -> dict[str, bytes]:
@@ -183,4 +183,4 @@ class Cluster:
             "ca.crt": self.kube.server.ca_file.read_text(),
             "namespace": self.kube.name,
         }
-        return {f"{SERVICE_ACCOUNT}/{name}": text.encode() for name, text in files.items()}
+        return {f"{SERVICE_ACCOUNT_DIR}/{name}": text.encode() for name, text in files.items()}

@@ -12,23 +12,23 @@ from tests.tidy import ROOT
 
 GUIDE = ROOT / "docs/deploy/systemd/by-hand.md"
 MEMBERS = {"fra-1": "10.0.0.1", "fra-2": "10.0.0.2", "fra-3": "10.0.0.3"}
-NAME_SERVER, WEB = "10.0.0.53", ("10.0.0.81", "10.0.0.82")
+NAME_SERVER, WEB_IPS = "10.0.0.53", ("10.0.0.81", "10.0.0.82")
 
 
 @pytest.fixture
 def network() -> Iterator[Switch]:
-    made = Switch(NAME_SERVER, *WEB)
-    yield made
-    made.close()
+    switch = Switch(NAME_SERVER, *WEB_IPS)
+    yield switch
+    switch.close()
 
 
 @pytest.fixture
 def web(network: Switch) -> Iterator[list[Endpoint]]:
-    made = [Endpoint(network.place(address)) for address in WEB]
-    for endpoint in made:
+    endpoints = [Endpoint(network.netns_at(address)) for address in WEB_IPS]
+    for endpoint in endpoints:
         endpoint.down()
         endpoint.port = 80
         endpoint.up()
-    yield made
-    for endpoint in made:
+    yield endpoints
+    for endpoint in endpoints:
         endpoint.down()

@@ -8,35 +8,35 @@ from typing import Any
 
 import pytest
 
-from tests.deploy.hosts import CannotBoot, Host
+from tests.deploy.hosts import BootError, Host
 from tests.deploy.sandbox import Sandbox, require_sandbox
 from tests.deploy.virtual_network import Switch
 from tests.programs import require_program
 
-Seal = Callable[..., Sandbox]
-Boot = Callable[..., dict[str, Host]]
+SandboxFactory = Callable[..., Sandbox]
+HostFactory = Callable[..., dict[str, Host]]
 
 
 @pytest.fixture
-def seal(tmp_path: Path) -> Iterator[Seal]:
+def seal(tmp_path: Path) -> Iterator[SandboxFactory]:
     """Create sandboxes that end with the test; skip the test if they are not supported."""
     require_sandbox()
-    made: list[Sandbox] = []
+    sandboxes: list[Sandbox] = []
 
-    def make(**given: Any) -> Sandbox:
-        directory = tmp_path / f"sealed-{len(made)}"
+    def create_sandbox(**options: Any) -> Sandbox:
+        directory = tmp_path / f"sealed-{len(sandboxes)}"
         directory.mkdir()
-        made.append(Sandbox(directory, **given))
-        made[-1].open()
-        return made[-1]
+        sandboxes.append(Sandbox(directory, **options))
+        sandboxes[-1].open()
+        return sandboxes[-1]
 
-    yield make
-    for sealed in made:
-        sealed.close()
+    yield create_sandbox
+    for sandbox in sandboxes:
+        sandbox.close()
 
 
 @pytest.fixture
-def boot(tmp_path: Path) -> Iterator[Boot]:
+def boot(tmp_path: Path) -> Iterator[HostFactory]:
     """Start hosts by name and address that end with the test; skip it if they are not supported."""
     require_program("systemd-nspawn")
     require_sandbox()
@@ -47,8 +47,8 @@ def boot(tmp_path: Path) -> Iterator[Boot]:
             hosts[name] = Host(tmp_path / "hosts", name, addresses, has_packages=has_packages)
         try:
             for host in hosts.values():
-                host.wait()
-        except CannotBoot as error:
+                host.wait_booted()
+        except BootError as error:
             pytest.skip(f"cannot boot systemd: run on a host with writable cgroups. {error}")
         return hosts
 
@@ -58,8 +58,8 @@ def boot(tmp_path: Path) -> Iterator[Boot]:
 
 
 @pytest.fixture
-def switch(seal: Seal) -> Iterator[Switch]:
+def switch(seal: SandboxFactory) -> Iterator[Switch]:
     """Provide a network between sandboxes, if they are supported."""
-    made = Switch()
-    yield made
-    made.close()
+    network = Switch()
+    yield network
+    network.close()

@@ -22,7 +22,7 @@ from tests.patience import WAIT_TIMEOUT_S
 from tests.system import daemons
 from tests.tidy import ROOT
 
-_CALLER = """#!{python} -S
+_STUB_SCRIPT = """#!{python} -S
 import json, os, socket, sys
 # Before it is served: what it reads may come from another one that waits for that.
 stdin = sys.stdin.read() if "-" in sys.argv else ""
@@ -45,25 +45,25 @@ class Reply(NamedTuple):
 
 Program = Callable[[list[str], Path, str], Reply]
 """A stub for a program, called with its arguments, working directory and standard input."""
-ELSEWHERE = ("curl", "docker", "helm", "kubectl", "podman", "scp", "ssh", "wget")
+NETWORK_PROGRAMS = ("curl", "docker", "helm", "kubectl", "podman", "scp", "ssh", "wget")
 """Programs that would contact other machines; they fail unless the test provides a stub."""
 
 
-def _refuse(argv: list[str], directory: Path, stdin: str) -> Reply:
+def _missing_stub(argv: list[str], directory: Path, stdin: str) -> Reply:
     return Reply(1, "", f"the test has no stand-in for the program that was given {argv}\n")
 
 
-def _dnslb(argv: list[str], directory: Path, stdin: str) -> Reply:
-    done = daemons.run(*argv, directory=directory)
-    return Reply(done.returncode, done.stdout, done.stderr)
+def _run_dnslb(argv: list[str], directory: Path, stdin: str) -> Reply:
+    result = daemons.run(*argv, directory=directory)
+    return Reply(result.returncode, result.stdout, result.stderr)
 
 
-def section(page: str, heading: str) -> list[str]:
+def section_commands(page: str, heading: str) -> list[str]:
     """The commands between a heading and the next one, block by block."""
     text = (ROOT / page).read_text()
-    found = re.search(rf"(?ms)^#+ {re.escape(heading)}\n(.*?)(?=^#+ [^\n]+\n\n|\Z)", text)
-    assert found, f"{page} has no heading {heading!r}"
-    blocks = re.findall(r"(?ms)^```sh\n(.*?)^```$", found[1])
+    match = re.search(rf"(?ms)^#+ {re.escape(heading)}\n(.*?)(?=^#+ [^\n]+\n\n|\Z)", text)
+    assert match, f"{page} has no heading {heading!r}"
+    blocks = re.findall(r"(?ms)^```sh\n(.*?)^```$", match[1])
     assert blocks, f"{page}: there is no command below {heading!r}"
     return blocks
 
@@ -74,29 +74,35 @@ def headings(page: str) -> list[str]:
     return [name for name, text in zip(parts[1::2], parts[2::2], strict=True) if "```sh\n" in text]
 
 
-def are_voters(members: Iterable[str], said: str) -> bool:
+def are_voters(members: Iterable[str], output: str) -> bool:
     """Return whether ``dnslbctl members`` shows recent contact with each of them, and its
     version.
     """
-    return all(re.search(rf"(?m)^{m} .* voter .* {__version__} ", said) for m in members)
+    return all(re.search(rf"(?m)^{m} .* voter .* {__version__} ", output) for m in members)
 
 
 class Shell:
     """Runs blocks in ``directory``; each of ``programs`` is a function of the test."""
 
-    def __init__(self, directory: Path, programs: Mapping[str, Program], work: Path) -> None:
+    def __init__(self, directory: Path, programs: Mapping[str, Program], work_dir: Path) -> None:
         self._directory = directory
-        self._programs = {**dict.fromkeys(ELSEWHERE, _refuse), "dnslb": _dnslb, **programs}
-        self._bin = work / "bin"
-        self._bin.mkdir()
-        path = work / "s"
+        self._programs = {
+            **dict.fromkeys(NETWORK_PROGRAMS, _missing_stub),
+            "dnslb": _run_dnslb,
+            **programs,
+        }
+        self._bin_dir = work_dir / "bin"
+        self._bin_dir.mkdir()
+        path = work_dir / "s"
         self._socket = socket.socket(socket.AF_UNIX)
         self._socket.bind(str(path))
         self._socket.listen()
         for name in self._programs:
-            caller = self._bin / name
-            caller.write_text(_CALLER.format(python=sys.executable, path=str(path), name=name))
-            caller.chmod(0o755)
+            stub_path = self._bin_dir / name
+            stub_path.write_text(
+                _STUB_SCRIPT.format(python=sys.executable, path=str(path), name=name)
+            )
+            stub_path.chmod(0o755)
         self._thread = threading.Thread(target=self._serve, daemon=True)
         self._thread.start()
 
@@ -110,16 +116,16 @@ class Shell:
 
     def run(self, script: str) -> str:
         """Run the commands, and return their output. Every line must succeed."""
-        done = subprocess.run(
+        result = subprocess.run(
             ["bash", "-euo", "pipefail", "-c", script],
             cwd=self._directory,
-            env={**os.environ, "PATH": f"{self._bin}:{os.environ['PATH']}"},
+            env={**os.environ, "PATH": f"{self._bin_dir}:{os.environ['PATH']}"},
             capture_output=True,
             text=True,
             check=False,
         )
-        assert done.returncode == 0, f"{script}\n{done.stdout}\n{done.stderr}"
-        return done.stdout
+        assert result.returncode == 0, f"{script}\n{result.stdout}\n{result.stderr}"
+        return result.stdout
 
     def _serve(self) -> None:
         while True:
@@ -127,8 +133,8 @@ class Shell:
                 connection, _ = self._socket.accept()
             except OSError:
                 return
-            with connection, connection.makefile("rb") as told:
-                name, argv, cwd, stdin = json.loads(told.read())
+            with connection, connection.makefile("rb") as reader:
+                name, argv, cwd, stdin = json.loads(reader.read())
                 try:
                     reply = self._programs[name](argv, Path(cwd), stdin)
                 except (AssertionError, KeyError, OSError, ValueError):

@@ -19,18 +19,18 @@ from dataclasses import dataclass
 from importlib.metadata import distribution
 from pathlib import Path
 
-from tests.deploy.sandbox import WITH_US
+from tests.deploy.sandbox import KILL_WITH_PARENT
 from tests.deploy.supervisor import Supervisor
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.tidy import ROOT
 
 SOURCE = "/opt/source"
 # The services see neither /root nor /tmp, where both of these may be.
-PYTHON, PACKAGES = Path("/opt/python"), "/opt/packages"
+PYTHON_DIR, PACKAGES_DIR = Path("/opt/python"), "/opt/packages"
 PATH = "/stand-ins:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-_ON = re.compile(r"# on ([\w, -]+)\n")
-_BOOTS_MAX = 3
-_BOOT = """
+_HOSTS_COMMENT = re.compile(r"# on ([\w, -]+)\n")
+_BOOT_ATTEMPTS_MAX = 3
+_BOOT_SCRIPT = """
 set -eu
 if [ -d /sys/fs/cgroup/systemd ]; then
     group=/sys/fs/cgroup/systemd/$NAME
@@ -44,7 +44,7 @@ ip link set lo up
 exec systemd-nspawn --quiet --register=no --keep-unit --notify-ready=yes --console=read-only \
     --machine="$NAME" "$@" --boot systemd.unit=basic.target
 """
-STAND_INS = {
+STUB_SCRIPTS = {
     "apt": """#!/bin/sh
 set -e
 case "$1 $2" in
@@ -64,8 +64,8 @@ test "$1 $2" = "install -y"
     "python3": f"""#!/bin/bash
 set -e
 test "$1 $2" = "-m venv"
-{PYTHON / "bin/python3"} -m venv --without-pip "$3"
-printf '%s\\n' {SOURCE} {PACKAGES} >"$(echo "$3"/lib/python3*/site-packages)/tests.pth"
+{PYTHON_DIR / "bin/python3"} -m venv --without-pip "$3"
+printf '%s\\n' {SOURCE} {PACKAGES_DIR} >"$(echo "$3"/lib/python3*/site-packages)/tests.pth"
 cat >"$3/bin/pip" <<END
 #!/bin/bash
 set -e
@@ -81,7 +81,7 @@ chmod +x "$3/bin/pip"
 
 
 @dataclass(frozen=True)
-class Block:
+class CommandBlock:
     """Commands of a guide, and the hosts that their first line names; none on a page that is about
     one host."""
 
@@ -89,14 +89,14 @@ class Block:
     script: str
 
 
-def blocks_of(guide: Path) -> Iterator[Block]:
+def blocks_of(guide: Path) -> Iterator[CommandBlock]:
     """All shell commands of the page in their order."""
     for text in re.findall(r"(?ms)^```sh\n(.*?)^```$", guide.read_text()):
-        found = _ON.match(text)
-        yield Block(tuple(found[1].split(", ")) if found else (), text)
+        match = _HOSTS_COMMENT.match(text)
+        yield CommandBlock(tuple(match[1].split(", ")) if match else (), text)
 
 
-class CannotBoot(Exception):
+class BootError(Exception):
     """Systemd cannot run here, for example in a container without its own control groups."""
 
 
@@ -112,29 +112,29 @@ class Host:
     ) -> None:
         self.name, self.files = name, directory / name
         self._write_files(names)
-        stand_ins = directory / "stand-ins"
-        if not stand_ins.exists():
-            _write_stand_ins(stand_ins)
-        (local := directory / f"{name}.local").mkdir()
+        stub_dir = directory / "stand-ins"
+        if not stub_dir.exists():
+            _write_stubs(stub_dir)
+        (local_bin := directory / f"{name}.local").mkdir()
         site = next(Path(path) for path in sys.path if path.endswith("site-packages"))
-        shown = {
+        read_only_mounts = {
             SOURCE: ROOT,
-            PACKAGES: site,
-            PYTHON: sys.base_prefix,
-            "/stand-ins": stand_ins,
+            PACKAGES_DIR: site,
+            PYTHON_DIR: sys.base_prefix,
+            "/stand-ins": stub_dir,
         }
-        options = [f"--bind-ro={ours}:{theirs}" for theirs, ours in shown.items()]
+        options = [f"--bind-ro={source}:{target}" for target, source in read_only_mounts.items()]
         if has_packages:
-            (written := directory / f"{name}.usr").mkdir()
+            (writable_usr := directory / f"{name}.usr").mkdir()
             # The policy of a container image would keep packages from stopping their services.
-            (written / "sbin").mkdir()
-            (policy := written / "sbin/policy-rc.d").write_text("#!/bin/sh\nexit 0\n")
+            (writable_usr / "sbin").mkdir()
+            (policy := writable_usr / "sbin/policy-rc.d").write_text("#!/bin/sh\nexit 0\n")
             policy.chmod(0o755)
-            options.append(f"--overlay=/usr:{written}:/usr")
+            options.append(f"--overlay=/usr:{writable_usr}:/usr")
             _write_packages(self.files)
         else:
             options.append("--bind-ro=/usr:/usr")
-        options.append(f"--bind={local}:/usr/local/bin")
+        options.append(f"--bind={local_bin}:/usr/local/bin")
         # A dozen programs run at each reload, for what no host here has: disks, consoles, rc.local.
         options.append("--tmpfs=/usr/lib/systemd/system-generators")
         self._supervisor = Supervisor(directory, f"{name}.notify")
@@ -143,16 +143,16 @@ class Host:
         self._boot()
 
     def _boot(self) -> None:
-        self._machine = f"{self.name}-{uuid.uuid4().hex[:8]}"
+        self._machine_name = f"{self.name}-{uuid.uuid4().hex[:8]}"
         with self._log.open("w") as log:
             self._holder = subprocess.Popen(
                 [
-                    *(*WITH_US, "unshare", "--net", "sh", "-c", _BOOT, "boot"),
+                    *(*KILL_WITH_PARENT, "unshare", "--net", "sh", "-c", _BOOT_SCRIPT, "boot"),
                     *(f"--directory={self.files}", f"--hostname={self.name}", *self._options),
                 ],
                 env={
                     "PATH": os.environ["PATH"] + ":/usr/sbin:/sbin",
-                    "NAME": self._machine,
+                    "NAME": self._machine_name,
                     "NOTIFY_SOCKET": str(self._log.with_name(f"{self.name}.notify")),
                 },
                 stdin=subprocess.DEVNULL,
@@ -175,49 +175,49 @@ class Host:
             "group": "root:x:0:\nkim:x:1001:\n",
             "nsswitch.conf": "passwd: files systemd\ngroup: files systemd\nhosts: files\n",
             "hosts": "".join(f"{address} {name}\n" for name, address in hosts.items()),
-            "systemd/system.conf": f"[Manager]\nDefaultEnvironment=LD_LIBRARY_PATH={PYTHON}/lib\n",
+            "systemd/system.conf": f"[Manager]\nDefaultEnvironment=LD_LIBRARY_PATH={PYTHON_DIR}/lib\n",
         }.items():
             (self.files / "etc" / path).write_text(text)
         for path in ("alternatives", "ld.so.cache"):
-            if (found := Path("/etc", path)).is_dir():
-                shutil.copytree(found, self.files / "etc" / path, symlinks=True)
-            elif found.exists():
-                shutil.copy(found, self.files / "etc")
+            if (source_path := Path("/etc", path)).is_dir():
+                shutil.copytree(source_path, self.files / "etc" / path, symlinks=True)
+            elif source_path.exists():
+                shutil.copy(source_path, self.files / "etc")
 
     @property
     def pid(self) -> str:
         """Return the ID of a process in its network namespace."""
         return str(self._holder.pid)
 
-    def wait(self) -> None:
+    def wait_booted(self) -> None:
         """Wait until the host has booted.
 
         While other hosts start and stop, systemd may fail to create its control group ("No such
         device"), so the boot is retried.
         """
-        tries = 1
+        attempts = 1
         for in_time in poll_attempts():
-            if self._supervisor.heard("READY"):
+            if self._supervisor.values_of("READY"):
                 return
-            if in_time and self._holder.poll() is not None and tries < _BOOTS_MAX:
-                tries += 1
-                wait(self._is_gone)
+            if in_time and self._holder.poll() is not None and attempts < _BOOT_ATTEMPTS_MAX:
+                attempts += 1
+                wait_for(self._is_gone)
                 self._boot()
             elif not in_time or self._holder.poll() is not None:
-                raise CannotBoot(self._log.read_text()[-2000:])
+                raise BootError(self._log.read_text()[-2000:])
 
-    def _children(self) -> list[int]:
+    def _child_pids(self) -> list[int]:
         """Return the child processes; the first is the host's PID 1."""
-        found = Path(f"/proc/{self.pid}/task/{self.pid}/children").read_text()
-        return [int(pid) for pid in found.split()]
+        pids_text = Path(f"/proc/{self.pid}/task/{self.pid}/children").read_text()
+        return [int(pid) for pid in pids_text.split()]
 
     def run(self, script: str) -> str:
         """Run commands as root in the source directory, and return their output. Fails if one
         fails.
         """
-        done = subprocess.run(
+        result = subprocess.run(
             [
-                *("nsenter", f"--target={self._children()[0]}", "--mount", "--uts", "--ipc"),
+                *("nsenter", f"--target={self._child_pids()[0]}", "--mount", "--uts", "--ipc"),
                 *("--net", "--pid", "--cgroup", "--", "/bin/bash", "-ec"),
                 f"cd {SOURCE}\n{script}",
             ],
@@ -225,7 +225,7 @@ class Host:
                 "PATH": PATH,
                 "HOME": "/root",
                 "NO_COLOR": "1",
-                "LD_LIBRARY_PATH": f"{PYTHON}/lib",
+                "LD_LIBRARY_PATH": f"{PYTHON_DIR}/lib",
             },
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
@@ -234,37 +234,37 @@ class Host:
             check=False,
             timeout=2 * WAIT_TIMEOUT_S,
         )
-        assert done.returncode == 0, f"{self.name}: {script}\n{done.stdout}"
-        return done.stdout
+        assert result.returncode == 0, f"{self.name}: {script}\n{result.stdout}"
+        return result.stdout
 
     def close(self) -> None:
         """Stop the host as a power cut would. Killing only the holder would leave its PID 1
         running.
         """
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-            for child in self._children():
-                os.kill(child, signal.SIGKILL)
+            for child_pid in self._child_pids():
+                os.kill(child_pid, signal.SIGKILL)
         self._holder.kill()
         self._holder.wait()
         self._supervisor.close()
-        wait(self._is_gone)
+        wait_for(self._is_gone)
 
     def _is_gone(self) -> bool:
         """Return whether its processes have exited, which happens shortly after its PID 1 is
         killed.
         """
-        for group in Path("/sys/fs/cgroup").glob(f"*/{self._machine}"):
+        for cgroup in Path("/sys/fs/cgroup").glob(f"*/{self._machine_name}"):
             try:
-                for path in [*sorted(group.rglob("*/"), reverse=True), group]:
+                for path in [*sorted(cgroup.rglob("*/"), reverse=True), cgroup]:
                     path.rmdir()
             except OSError:
                 return False
         return True
 
 
-def wait(what: Callable[[], bool]) -> None:
+def wait_for(condition: Callable[[], bool]) -> None:
     for in_time in poll_attempts():
-        if what():
+        if condition():
             return
         assert in_time
 
@@ -273,16 +273,16 @@ def _write_packages(files: Path) -> None:
     """The database of dpkg, with those packages that dnslb depends on."""
     names = ("init-system-helpers", "libc6", "libgcc-s1", "python3", "systemd")
     status = subprocess.run(["dpkg", "--status", *names], capture_output=True, check=True).stdout
-    (database := files / "var/lib/dpkg").mkdir()
+    (dpkg_dir := files / "var/lib/dpkg").mkdir()
     for path in ("info", "triggers", "updates"):
-        (database / path).mkdir()
-    (database / "status").write_bytes(status)
+        (dpkg_dir / path).mkdir()
+    (dpkg_dir / "status").write_bytes(status)
     (files / "var/log").mkdir()
 
 
-def _write_stand_ins(directory: Path) -> None:
+def _write_stubs(directory: Path) -> None:
     (directory / "programs").mkdir(parents=True)
-    for program, text in STAND_INS.items():
+    for program, text in STUB_SCRIPTS.items():
         (directory / program).write_text(text)
         (directory / program).chmod(0o755)
     for entry in distribution("dnslb").entry_points:

@@ -16,47 +16,49 @@ import yaml
 from tests.programs import require_program
 from tests.tidy import ROOT
 
-KUBERNETES = ROOT / "docs/deploy/kubernetes"
+MANIFESTS_DIR = ROOT / "docs/deploy/kubernetes"
 CHART = ROOT / "docs/deploy/helm/dnslb"
 MODES = ("raft", "raft-with-agents", "lease")
-Object = dict[str, Any]
-_REFERENCE = re.compile(r"\$\((\w+)\)")
+Manifest = dict[str, Any]
+_ENV_REFERENCE = re.compile(r"\$\((\w+)\)")
 
 
-def kustomized(mode: str) -> list[Object]:
+def render_kustomize(mode: str) -> list[Manifest]:
     """Render with kustomize; skip the test if kubectl is missing."""
     kubectl = require_program("kubectl")
-    return documents(_said(kubectl, "kustomize", str(KUBERNETES / mode)))
+    return parse_manifests(_cached_output(kubectl, "kustomize", str(MANIFESTS_DIR / mode)))
 
 
-def rendered(*words: str) -> list[Object]:
+def render_chart(*args: str) -> list[Manifest]:
     """The chart, in the namespace and under the name that the plain manifests have."""
-    return documents(helm("template", "dnslb", str(CHART), "--namespace", "dns", *words).stdout)
+    return parse_manifests(
+        helm("template", "dnslb", str(CHART), "--namespace", "dns", *args).stdout
+    )
 
 
-def helm(*words: str) -> subprocess.CompletedProcess[str]:
+def helm(*args: str) -> subprocess.CompletedProcess[str]:
     program = require_program("helm")
-    return subprocess.run([program, *words], capture_output=True, text=True, check=False)
+    return subprocess.run([program, *args], capture_output=True, text=True, check=False)
 
 
-def documents(text: str) -> list[Object]:
-    found = [one for one in yaml.safe_load_all(text) if one]
-    assert found, text
-    return found
+def parse_manifests(text: str) -> list[Manifest]:
+    manifests = [document for document in yaml.safe_load_all(text) if document]
+    assert manifests, text
+    return manifests
 
 
-def one(objects: Sequence[Object], kind: str, name: str = "") -> Object:
-    (found,) = (o for o in objects if o["kind"] == kind and name in o["metadata"]["name"])
-    return found
+def find_one(objects: Sequence[Manifest], kind: str, name: str = "") -> Manifest:
+    (manifest,) = (o for o in objects if o["kind"] == kind and name in o["metadata"]["name"])
+    return manifest
 
 
-def workload(objects: Sequence[Object]) -> Object:
-    (found,) = (o for o in objects if o["kind"] in {"StatefulSet", "Deployment"})
-    return found
+def find_workload(objects: Sequence[Manifest]) -> Manifest:
+    (manifest,) = (o for o in objects if o["kind"] in {"StatefulSet", "Deployment"})
+    return manifest
 
 
 @functools.cache
-def _said(*command: str) -> str:
+def _cached_output(*command: str) -> str:
     """Return a program's output. Starting ``kubectl`` takes half a second of CPU."""
     return subprocess.run(command, capture_output=True, text=True, check=True).stdout
 
@@ -64,7 +66,7 @@ def _said(*command: str) -> str:
 class Pod:
     """One pod of a workload, as a kubelet would start it."""
 
-    def __init__(self, workload: Object, name: str, namespace: str = "dns") -> None:
+    def __init__(self, workload: Manifest, name: str, namespace: str = "dns") -> None:
         self.name = name
         self.spec = workload["spec"]["template"]["spec"]
         self.container = self.spec["containers"][0]
@@ -78,7 +80,7 @@ class Pod:
         for variable in self.container["env"]:
             source = variable.get("valueFrom", {})
             if "value" in variable:
-                environ[variable["name"]] = _expanded(variable["value"], environ)
+                environ[variable["name"]] = _expand_env(variable["value"], environ)
             elif "fieldRef" in source:
                 environ[variable["name"]] = self._fields[source["fieldRef"]["fieldPath"]]
             else:
@@ -91,20 +93,20 @@ class Pod:
 
     def command(self, environ: Mapping[str, str], entrypoint: Sequence[str]) -> list[str]:
         """Return the command line, with the image's ``entrypoint`` if the pod has no command."""
-        words = [*self.container.get("command", entrypoint), *self.container.get("args", ())]
-        return [_expanded(word, environ) for word in words]
+        args = [*self.container.get("command", entrypoint), *self.container.get("args", ())]
+        return [_expand_env(arg, environ) for arg in args]
 
-    def spoken(self, config_maps: Mapping[str, Mapping[str, str]]) -> list[str]:
+    def daemon_flags(self, config_maps: Mapping[str, Mapping[str, str]]) -> list[str]:
         """The flags that reach the daemon through the pod's shell script."""
         environ = self.environ(config_maps)
         command = self.command(environ, ())
         command[2] = command[2].replace("exec dnslb", r"printf '%s\n' dnslb")
         environ["PATH"] = "/usr/bin:/bin"
-        done = subprocess.run(command, env=environ, capture_output=True, text=True, check=True)
-        return done.stdout.splitlines()[1:]
+        result = subprocess.run(command, env=environ, capture_output=True, text=True, check=True)
+        return result.stdout.splitlines()[1:]
 
     @property
-    def mounts(self) -> dict[str, tuple[Object, Object]]:
+    def mounts(self) -> dict[str, tuple[Manifest, Manifest]]:
         """Return (mount, volume) by path. A claim's volume has only its name."""
         volumes = {volume["name"]: volume for volume in self.spec["volumes"]}
         return {
@@ -119,6 +121,6 @@ class Pod:
         return ports[get["port"]], get["path"]
 
 
-def _expanded(text: str, environ: Mapping[str, str]) -> str:
+def _expand_env(text: str, environ: Mapping[str, str]) -> str:
     """Expand ``$(NAME)`` as Kubernetes does, leaving unknown names unchanged."""
-    return _REFERENCE.sub(lambda found: environ.get(found[1], found[0]), text)
+    return _ENV_REFERENCE.sub(lambda found: environ.get(found[1], found[0]), text)

@@ -23,13 +23,13 @@ from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.programs import require_program
 from tests.tidy import ROOT
 
-SEARCH = "/opt/dnslb/bin:/usr/bin:/bin:/usr/sbin:/sbin"
+SEARCH_PATH = "/opt/dnslb/bin:/usr/bin:/bin:/usr/sbin:/sbin"
 PROGRAMS = ("dnslb", "dnslbctl", "raftadmin")
-WITH_US = ("setpriv", "--pdeathsig=KILL")
+KILL_WITH_PARENT = ("setpriv", "--pdeathsig=KILL")
 """Makes the process that holds a sandbox or network exit with the tests, even if they are
 killed.
 """
-_BEGIN = """
+_SCRIPT_PROLOGUE = """
 set -eu
 mount -t tmpfs -o mode=755 none "$R"
 for name in bin sbin lib lib32 lib64 libx32; do
@@ -42,8 +42,8 @@ bind() {
 }
 """
 # After the places: the project may lie below one of them, as in /tmp.
-_MACHINE = 'for place in $READ_ONLY; do bind "$place" "$place" ro; done\n'
-_END = """
+_BIND_MOUNT_SCRIPT = 'for place in $READ_ONLY; do bind "$place" "$place" ro; done\n'
+_SCRIPT_EPILOGUE = """
 mkdir -p "$R/proc" "$R/dev" "$R/tmp" "$R/run"
 mount -t proc -o hidepid=invisible,subset=pid proc "$R/proc" || mount -t proc proc "$R/proc"
 for device in null zero urandom random full; do bind /dev/$device /dev/$device rw; done
@@ -100,39 +100,43 @@ class Sandbox:
     directory: Path
     accounts: Sequence[Account] = ()
     entries: Sequence[Entry] = ()
-    places: Sequence[WritableDirectory] = ()
+    writable_dirs: Sequence[WritableDirectory] = ()
     addresses: Sequence[str] = ()
     hosts: Mapping[str, str] = field(default_factory=dict)
     programs: Sequence[str] = PROGRAMS
     """The project's programs that are installed in /opt/dnslb/bin."""
     _holder: subprocess.Popen[str] | None = None
-    _started: list[subprocess.Popen[bytes]] = field(default_factory=list)
+    _processes: list[subprocess.Popen[bytes]] = field(default_factory=list)
 
     def open(self) -> None:
         seed = self.directory / "seed"
         root = self.directory / "root"
         root.mkdir()
         self._write_seed(seed)
-        binds = [ROOT, Path(sys.prefix), Path(sys.base_prefix), Path("/usr")]
-        binds += [place for place in (Path("/etc/ssl"), Path("/etc/ld.so.cache")) if place.exists()]
+        bind_mounts = [ROOT, Path(sys.prefix), Path(sys.base_prefix), Path("/usr")]
+        bind_mounts += [
+            path for path in (Path("/etc/ssl"), Path("/etc/ld.so.cache")) if path.exists()
+        ]
         environ = {
             "PATH": os.environ["PATH"] + ":/usr/sbin:/sbin",
             "R": str(root),
             "SEED": str(seed),
             "BIN": str(Path(sys.executable).parent),
-            "READ_ONLY": " ".join(_outermost(binds)),
+            "READ_ONLY": " ".join(_outermost_paths(bind_mounts)),
             "PROGRAMS": " ".join(self.programs),
             "ADDRESSES": " ".join(self.addresses),
         }
-        inner = [place for place in self.places if place.path.startswith("/usr/")]
-        outer = [place for place in self.places if place not in inner]
-        script = _BEGIN + "".join(map(self._place, outer)) + _MACHINE
-        script += "".join(map(self._place, inner)) + _END
+        usr_dirs = [mount for mount in self.writable_dirs if mount.path.startswith("/usr/")]
+        other_dirs = [mount for mount in self.writable_dirs if mount not in usr_dirs]
+        script = (
+            _SCRIPT_PROLOGUE + "".join(map(self._mount_command, other_dirs)) + _BIND_MOUNT_SCRIPT
+        )
+        script += "".join(map(self._mount_command, usr_dirs)) + _SCRIPT_EPILOGUE
         log = self.directory / "seal.log"
         with log.open("w") as output:
             self._holder = subprocess.Popen(
                 [
-                    *WITH_US,
+                    *KILL_WITH_PARENT,
                     "unshare",
                     "--mount",
                     "--net",
@@ -150,19 +154,19 @@ class Sandbox:
         assert self._holder.stdout is not None
         assert self._holder.stdout.readline() == "sealed\n", log.read_text()
 
-    def _place(self, place: WritableDirectory) -> str:
-        path, owner = f'"$R{place.path}"', f"{place.owner.uid}:{place.owner.gid}"
-        if place.host is not None:
-            return f'bind "{place.host}" "{place.path}" rw\n'
+    def _mount_command(self, mount: WritableDirectory) -> str:
+        path, owner = f'"$R{mount.path}"', f"{mount.owner.uid}:{mount.owner.gid}"
+        if mount.host is not None:
+            return f'bind "{mount.host}" "{mount.path}" rw\n'
         return (
-            f"mkdir -p {path}\nmount -t tmpfs -o mode={place.mode:o} none {path}\n"
+            f"mkdir -p {path}\nmount -t tmpfs -o mode={mount.mode:o} none {path}\n"
             f"chown {owner} {path}\n"
         )
 
     def _write_seed(self, seed: Path) -> None:
         accounts = [ROOT_ACCOUNT, *self.accounts]
         hosts = {"localhost": "127.0.0.1", **self.hosts}
-        texts = {
+        lines_by_path = {
             "/etc/passwd": [f"{a.name}:x:{a.uid}:{a.gid}::/nowhere:/bin/false" for a in accounts],
             "/etc/group": [f"{a.name}:x:{a.gid}:" for a in accounts],
             "/etc/hosts": [f"{address} {name}" for name, address in hosts.items()],
@@ -170,7 +174,7 @@ class Sandbox:
         }
         entries = [
             Entry(path, "".join(f"{line}\n" for line in lines).encode(), ROOT_ACCOUNT, 0o444)
-            for path, lines in texts.items()
+            for path, lines in lines_by_path.items()
         ]
         for entry in (*entries, *self.entries):
             path = seed / entry.path.lstrip("/")
@@ -180,7 +184,7 @@ class Sandbox:
             path.chmod(entry.mode)
 
     def close(self) -> None:
-        for process in self._started:
+        for process in self._processes:
             if process.poll() is None:
                 process.kill()
                 process.wait()
@@ -217,13 +221,13 @@ class Sandbox:
         with log.open("ab") as output:
             process = subprocess.Popen(
                 self.command(argv, account),
-                env={"PATH": SEARCH, **environ},
+                env={"PATH": SEARCH_PATH, **environ},
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
                 start_new_session=True,
             )
-        self._started.append(process)
+        self._processes.append(process)
         return process
 
     def run(
@@ -231,7 +235,7 @@ class Sandbox:
     ) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
             self.command(argv, account),
-            env={"PATH": SEARCH, **(environ or {})},
+            env={"PATH": SEARCH_PATH, **(environ or {})},
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
@@ -244,10 +248,10 @@ def require_sandbox() -> None:
     """Skip the test if a sandbox cannot be created here."""
     for program in ("unshare", "nsenter", "setpriv", "ip", "mount"):
         require_program(program)
-    tried = subprocess.run(
+    result = subprocess.run(
         ["unshare", "--mount", "--net", "true"], capture_output=True, check=False
     )
-    if os.geteuid() != 0 or tried.returncode:
+    if os.geteuid() != 0 or result.returncode:
         pytest.skip("cannot create namespaces: run as root with CAP_SYS_ADMIN")
 
 
@@ -256,19 +260,19 @@ def _path(program: str) -> str | None:
     return shutil.which(program, path=os.environ["PATH"] + ":/usr/sbin:/sbin")
 
 
-def wait_until(what: Callable[[], bool], process: subprocess.Popen[bytes], log: Path) -> None:
+def wait_until(condition: Callable[[], bool], process: subprocess.Popen[bytes], log: Path) -> None:
     """Wait for a condition; fail on a timeout, or if the process exits first."""
     for in_time in poll_attempts():
-        if what():
+        if condition():
             return
         assert in_time, log.read_text()[-3000:]
         assert process.poll() is None, log.read_text()[-3000:]
 
 
-def _outermost(paths: Iterable[Path]) -> list[str]:
+def _outermost_paths(paths: Iterable[Path]) -> list[str]:
     """Return the paths that are not inside another one, with the project's root last."""
-    kept: list[Path] = []
+    roots: list[Path] = []
     for path in sorted(set(paths), key=lambda path: len(path.parts)):
-        if not any(path.is_relative_to(other) for other in kept):
-            kept.append(path)
-    return [str(path) for path in kept]
+        if not any(path.is_relative_to(root) for root in roots):
+            roots.append(path)
+    return [str(path) for path in roots]

@@ -11,7 +11,7 @@ from pathlib import Path
 
 
 class Supervisor:
-    """The supervisor of one process. ``said`` has each message so far, with its lines as
+    """The supervisor of one process. ``messages`` has each message so far, with its lines as
     a mapping.
     """
 
@@ -20,7 +20,7 @@ class Supervisor:
         path = directory / name
         self._socket.bind(str(path))
         path.chmod(0o666)
-        self.said: list[dict[str, str]] = []
+        self.messages: list[dict[str, str]] = []
         self._listener = threading.Thread(target=self._listen)
         self._listener.start()
 
@@ -32,7 +32,7 @@ class Supervisor:
     def _listen(self) -> None:
         while message := self._socket.recv(8192).decode():
             pairs = (line.partition("=") for line in message.splitlines())
-            self.said.append({key: value for key, _, value in pairs})
+            self.messages.append({key: value for key, _, value in pairs})
 
-    def heard(self, key: str) -> list[str]:
-        return [message[key] for message in self.said if key in message]
+    def values_of(self, key: str) -> list[str]:
+        return [message[key] for message in self.messages if key in message]

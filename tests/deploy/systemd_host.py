@@ -19,7 +19,7 @@ def write_certificates(host: Host, directory: Path) -> None:
         "etc/dnslb/secrets/healthd": authority.issue("127.0.0.1", name="healthd"),
         "etc/dnslb/agent/agent": authority.issue(common_name="ams-1"),
     }.items():
-        place = host.files / stem
-        shutil.copy(files.ca, place.with_name("ca.crt"))
-        shutil.copy(files.cert, place.with_suffix(".crt"))
-        shutil.copy(files.key, place.with_suffix(".key"))
+        base_path = host.files / stem
+        shutil.copy(files.ca, base_path.with_name("ca.crt"))
+        shutil.copy(files.cert, base_path.with_suffix(".crt"))
+        shutil.copy(files.key, base_path.with_suffix(".key"))

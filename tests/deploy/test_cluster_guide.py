@@ -13,10 +13,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.deploy.cluster_network import GUIDE, MEMBERS, NAME_SERVER, WEB, network, web
-from tests.deploy.conftest import Boot
-from tests.deploy.guides import Reply, Shell, are_voters, section
-from tests.deploy.hosts import Host, blocks_of, wait
+from tests.deploy.cluster_network import GUIDE, MEMBERS, NAME_SERVER, WEB_IPS, network, web
+from tests.deploy.conftest import HostFactory
+from tests.deploy.guides import Reply, Shell, are_voters, section_commands
+from tests.deploy.hosts import Host, blocks_of, wait_for
 from tests.deploy.virtual_network import Switch
 from tests.system.harness import Endpoint
 from tests.system.provider_setups import ZONE, BindSetup, StartNamed, named
@@ -25,7 +25,7 @@ from tests.tidy import ROOT
 __all__ = ["named", "network", "web"]
 
 PAGE = "docs/guides/high-availability.md"
-ALONE = """
+SINGLE_INSTANCE_SCRIPT = """
 install -m 600 ~/tsig.key /etc/dnslb/secrets/
 sed 's:"tsig.key":"/etc/dnslb/secrets/tsig.key":' ~/dnslb.toml >/etc/dnslb/dnslb.toml
 sed -i '1i election = "singleton"' /etc/dnslb/dnslb.toml
@@ -35,60 +35,60 @@ systemctl enable --now dnslb
 """
 
 
-class Admin:
+class AdminHost:
     """The operator's machine, with the files that the guide expects in its directory."""
 
     def __init__(self, hosts: dict[str, Host], dns_setup: BindSetup, directory: Path) -> None:
         self._hosts = hosts
-        self.folder = directory / "admin"
-        self.folder.mkdir()
-        shutil.copy(dns_setup.key_file, self.folder / "tsig.key")
+        self.work_dir = directory / "admin"
+        self.work_dir.mkdir()
+        shutil.copy(dns_setup.key_file, self.work_dir / "tsig.key")
         settings, *_ = re.findall(r"(?s)```toml\n(.*?)```", (ROOT / PAGE).read_text())
         # On a busy machine heartbeats are late.
         text = 'raft-profile = "wan"\n' + settings
         text = text.replace(f'"{NAME_SERVER}"', f'"{NAME_SERVER}:{dns_setup.named.port}"')
-        (self.folder / "dnslb.toml").write_text(text)
-        self.shell = Shell(self.folder, {"scp": self._scp, "ssh": self._ssh}, directory)
+        (self.work_dir / "dnslb.toml").write_text(text)
+        self.shell = Shell(self.work_dir, {"scp": self._scp, "ssh": self._ssh}, directory)
 
     def _scp(self, argv: list[str], directory: Path, stdin: str) -> Reply:
-        file, to = argv
-        host, _, path = to.partition(":")
+        file, destination = argv
+        host, _, path = destination.partition(":")
         shutil.copy(directory / file, self._hosts[host].files / "root" / path)
         return Reply()
 
     def _ssh(self, argv: list[str], directory: Path, stdin: str) -> Reply:
-        host, sudo, *words = argv
+        host, sudo, *args = argv
         assert sudo == "sudo"
-        return Reply(0, self._hosts[host].run(f"cd /root; {' '.join(words)}"))
+        return Reply(0, self._hosts[host].run(f"cd /root; {' '.join(args)}"))
 
 
 @pytest.mark.timeout(550)  # everything in it starts from nothing
 def test_cluster_guide_sets_up_three_hosts_from_host_files(
-    boot: Boot, network: Switch, web: list[Endpoint], named: StartNamed, tmp_path: Path
+    boot: HostFactory, network: Switch, web: list[Endpoint], named: StartNamed, tmp_path: Path
 ) -> None:
-    dns_setup = BindSetup(tmp_path, named, place=network.place(NAME_SERVER))
+    dns_setup = BindSetup(tmp_path, named, place=network.netns_at(NAME_SERVER))
     hosts = boot(MEMBERS)
     for name, address in MEMBERS.items():
         network.connect(hosts[name], address)
-    install = next(blocks_of(GUIDE)).script
+    install_script = next(blocks_of(GUIDE)).script
     with ThreadPoolExecutor() as pool:
-        list(pool.map(Host.run, hosts.values(), repeat(install)))
-    admin = Admin(hosts, dns_setup, tmp_path)
-    before = hosts["fra-1"]
+        list(pool.map(Host.run, hosts.values(), repeat(install_script)))
+    admin = AdminHost(hosts, dns_setup, tmp_path)
+    first_host = hosts["fra-1"]
     admin.shell.run("scp dnslb.toml fra-1: && scp tsig.key fra-1:")
-    before.run(ALONE)
-    wait(lambda: dns_setup.values(f"www.{ZONE}") == set(WEB))
-    [alone] = dns_setup.markers()
+    first_host.run(SINGLE_INSTANCE_SCRIPT)
+    wait_for(lambda: dns_setup.values(f"www.{ZONE}") == set(WEB_IPS))
+    [old_marker] = dns_setup.markers()
 
-    [commands] = section(PAGE, "Set up three nodes")
-    said = admin.shell.run(commands)
-    assert f"the cluster can now claim {ZONE}" in said
-    assert "fra-3 is the leader" in said or "fra-3 has joined the cluster" in said
-    wait(lambda: are_voters(MEMBERS, hosts["fra-1"].run("dnslbctl members || true")))
-    wait(lambda: dns_setup.markers() not in ([], [alone]))
+    [commands] = section_commands(PAGE, "Set up three nodes")
+    output = admin.shell.run(commands)
+    assert f"the cluster can now claim {ZONE}" in output
+    assert "fra-3 is the leader" in output or "fra-3 has joined the cluster" in output
+    wait_for(lambda: are_voters(MEMBERS, hosts["fra-1"].run("dnslbctl members || true")))
+    wait_for(lambda: dns_setup.markers() not in ([], [old_marker]))
     web[0].down()
-    wait(lambda: dns_setup.values(f"www.{ZONE}") == {WEB[1]})
+    wait_for(lambda: dns_setup.values(f"www.{ZONE}") == {WEB_IPS[1]})
     # It can be repeated, also while dnslb runs.
-    said = admin.shell.run("ssh fra-2 sudo dnslb cluster join fra-2.dnslb")
-    assert "are already up to date" in said
+    output = admin.shell.run("ssh fra-2 sudo dnslb cluster join fra-2.dnslb")
+    assert "are already up to date" in output
     admin.shell.close()

@@ -15,10 +15,10 @@ from pathlib import Path
 import pytest
 
 from dnslb import __version__
-from tests.deploy.cluster import AGAIN
-from tests.deploy.conftest import Seal
-from tests.deploy.guides import Reply, Shell, are_voters, section
-from tests.deploy.hosts import wait
+from tests.deploy.cluster import RETRY_PATTERN
+from tests.deploy.conftest import SandboxFactory
+from tests.deploy.guides import Reply, Shell, are_voters, section_commands
+from tests.deploy.hosts import wait_for
 from tests.deploy.sandbox import Account, Entry, Sandbox, WritableDirectory, wait_until
 from tests.deploy.virtual_network import Switch
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
@@ -26,86 +26,95 @@ from tests.programs import require_program
 from tests.tidy import ROOT
 
 CONTAINERFILE = ROOT / "docs/deploy/container/Containerfile"
-IGNORED = CONTAINERFILE.with_name("Containerfile.dockerignore")
+IGNORE_FILE = CONTAINERFILE.with_name("Containerfile.dockerignore")
 PIP_VARIABLES = re.compile(r"(?i)pip_|https?_proxy$|no_proxy$")
 LABEL = "localhost/dnslb-test-base"
 
 Instruction = tuple[str, str]
 
 
-def instructions() -> list[list[Instruction]]:
+def parse_stages() -> list[list[Instruction]]:
     """Return each stage's instructions, starting with its FROM; anything before that is omitted."""
     text = re.sub(r"\n\s*#[^\n]*", "", CONTAINERFILE.read_text()).replace("\\\n", " ")
     stages: list[list[Instruction]] = []
     for line in text.splitlines():
-        word, _, rest = line.partition(" ")
-        if word == "FROM":
+        keyword, _, arguments = line.partition(" ")
+        if keyword == "FROM":
             stages.append([])
-        if stages and word.isupper():
-            stages[-1].append((word, " ".join(rest.split())))
+        if stages and keyword.isupper():
+            stages[-1].append((keyword, " ".join(arguments.split())))
     return stages
 
 
-def last(word: str) -> list[str]:
-    return [rest for found, rest in instructions()[-1] if found == word]
+def final_stage_args(keyword: str) -> list[str]:
+    return [args for instruction, args in parse_stages()[-1] if instruction == keyword]
 
 
 def hadolint(path: Path) -> tuple[int, str]:
     program = require_program("hadolint")
-    done = subprocess.run([program, str(path)], capture_output=True, text=True, check=False)
-    return done.returncode, done.stdout + done.stderr
+    result = subprocess.run([program, str(path)], capture_output=True, text=True, check=False)
+    return result.returncode, result.stdout + result.stderr
 
 
 def test_hadolint_finds_nothing_wrong(tmp_path: Path) -> None:
     assert hadolint(CONTAINERFILE) == (0, "")
-    wrong = tmp_path / "Containerfile"
-    wrong.write_text(CONTAINERFILE.read_text().replace("USER 65532:65532", "USER root"))
-    code, text = hadolint(wrong)
+    bad_file = tmp_path / "Containerfile"
+    bad_file.write_text(CONTAINERFILE.read_text().replace("USER 65532:65532", "USER root"))
+    code, text = hadolint(bad_file)
     assert (code, "DL3002" in text) == (1, True)
 
 
 def test_image_runs_as_non_root_and_has_no_build_tools() -> None:
-    build, final = instructions()
-    assert build[0][1].endswith("AS build")
-    (user,) = last("USER")
+    build_stage, final_stage = parse_stages()
+    assert build_stage[0][1].endswith("AS build")
+    (user,) = final_stage_args("USER")
     assert user == "65532:65532"
-    assert not [rest for word, rest in final if word == "RUN" and re.search(r"pip|apt|gcc", rest)]
-    assert [rest for rest in last("COPY") if not rest.startswith("--from=build")] == []
-    assert last("STOPSIGNAL") == ["SIGTERM"]
+    assert not [
+        args
+        for keyword, args in final_stage
+        if keyword == "RUN" and re.search(r"pip|apt|gcc", args)
+    ]
+    assert [args for args in final_stage_args("COPY") if not args.startswith("--from=build")] == []
+    assert final_stage_args("STOPSIGNAL") == ["SIGTERM"]
 
 
 def test_ignore_file_allows_exactly_the_copied_paths() -> None:
     """The whole context is left out but for what COPY names."""
-    lines = IGNORED.read_text().splitlines()
+    lines = IGNORE_FILE.read_text().splitlines()
     assert lines[0] == "*"
-    copied = {
-        name for word, rest in instructions()[0] if word == "COPY" for name in rest.split()[:-1]
+    copied_paths = {
+        name
+        for keyword, args in parse_stages()[0]
+        if keyword == "COPY"
+        for name in args.split()[:-1]
     }
-    assert {line.removeprefix("!") for line in lines if line.startswith("!")} == copied
-    assert all((ROOT / name).exists() for name in copied)
+    assert {line.removeprefix("!") for line in lines if line.startswith("!")} == copied_paths
+    assert all((ROOT / name).exists() for name in copied_paths)
 
 
 def test_build_context_has_everything_that_the_wheel_ships() -> None:
     hatch = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["hatch"]
     wheel = hatch["build"]["targets"]["wheel"]
-    shipped = {f"!{name}" for name in (*wheel["packages"], *wheel["shared-data"])}
-    assert shipped <= set(IGNORED.read_text().splitlines())
+    shipped_paths = {f"!{name}" for name in (*wheel["packages"], *wheel["shared-data"])}
+    assert shipped_paths <= set(IGNORE_FILE.read_text().splitlines())
 
 
-USER = Account("dnslb", *map(int, last("USER")[0].split(":")))
-OPENSHIFT = Account("nobody told us", 1_000_660_000, 0)
+USER = Account("dnslb", *map(int, final_stage_args("USER")[0].split(":")))
+OPENSHIFT_USER = Account("nobody told us", 1_000_660_000, 0)
 """A user that the platform chose, without a line in /etc/passwd."""
 GUIDE = "docs/deploy/container/README.md"
 CONFIG = b'election = "singleton"\ninstance-identifier = "c1"\n'
 
 
-class Podman:
+class FakePodman:
     """``podman`` on a host, as the guide calls it: with the image's settings, and a process for a
     container. ``files``: what is in its /etc/dnslb. ``tags``: of images in the registry."""
 
-    def __init__(self, seal: Seal, log: Path, files: dict[str, bytes], tags: set[str]) -> None:
-        self._seal, self.log, self.files, self._tags = seal, log, files, tags
-        self.sealed: Sandbox | None = None
+    def __init__(
+        self, make_sandbox: SandboxFactory, log: Path, files: dict[str, bytes], tags: set[str]
+    ) -> None:
+        self._make_sandbox, self.log, self.files, self._tags = make_sandbox, log, files, tags
+        self.sandbox: Sandbox | None = None
         self.process: subprocess.Popen[bytes] | None = None
         self.connect: Callable[[Sandbox], None] = lambda _: None
 
@@ -116,9 +125,9 @@ class Podman:
                 self._tags.add(tag)
             case ["push", tag]:
                 assert tag in self._tags
-            case ["run", "-d", "--name", "dnslb", *more, tag]:
+            case ["run", "-d", "--name", "dnslb", *options, tag]:
                 assert tag in self._tags
-                self._run(more)
+                self._run(options)
             case ["exec", "dnslb", *command]:
                 return self._execute(command)
             case _:
@@ -126,66 +135,72 @@ class Podman:
         return Reply()
 
     def _execute(self, command: list[str]) -> Reply:
-        assert self.sealed is not None
+        assert self.sandbox is not None
         for in_time in poll_attempts():
-            done = self.sealed.run(command, USER, self._environ)
-            if not in_time or done.returncode == 0 or not AGAIN.search(done.stderr):
+            result = self.sandbox.run(command, USER, self._environ)
+            if not in_time or result.returncode == 0 or not RETRY_PATTERN.search(result.stderr):
                 break
-        return Reply(done.returncode, done.stdout, done.stderr)
+        return Reply(result.returncode, result.stdout, result.stderr)
 
     def _run(self, options: list[str]) -> None:
         """Each option but --read-only has a value."""
-        words = iter(options)
-        given = [(word, "" if word == "--read-only" else next(words)) for word in words]
-        places = [
-            WritableDirectory(value, USER, 0o1777) for option, value in given if option == "--tmpfs"
+        args = iter(options)
+        option_pairs = [(arg, "" if arg == "--read-only" else next(args)) for arg in args]
+        writable_dirs = [
+            WritableDirectory(value, USER, 0o1777)
+            for option, value in option_pairs
+            if option == "--tmpfs"
         ]
         entries = []
-        for source, path, *mode in (v.split(":") for option, v in given if option == "-v"):
+        for source, path, *mode in (v.split(":") for option, v in option_pairs if option == "-v"):
             if mode == ["ro"]:
                 assert source == path == "/etc/dnslb"
                 entries = [Entry(f"{path}/{n}", data, USER) for n, data in self.files.items()]
             else:
-                places.append(WritableDirectory(path, USER, 0o700))
-        (words_set,) = last("ENV")
-        more = [value for option, value in given if option == "-e"]
-        self._environ = dict(word.split("=", 1) for word in (*words_set.split(), *more))
-        self.sealed = self._seal(accounts=(USER,), entries=entries, places=places)
-        self.connect(self.sealed)
-        (entrypoint,) = last("ENTRYPOINT")
-        self.process = self.sealed.start(json.loads(entrypoint), USER, self._environ, self.log)
+                writable_dirs.append(WritableDirectory(path, USER, 0o700))
+        (image_env,) = final_stage_args("ENV")
+        extra_env = [value for option, value in option_pairs if option == "-e"]
+        self._environ = dict(
+            assignment.split("=", 1) for assignment in (*image_env.split(), *extra_env)
+        )
+        self.sandbox = self._make_sandbox(
+            accounts=(USER,), entries=entries, writable_dirs=writable_dirs
+        )
+        self.connect(self.sandbox)
+        (entrypoint,) = final_stage_args("ENTRYPOINT")
+        self.process = self.sandbox.start(json.loads(entrypoint), USER, self._environ, self.log)
         wait_until(lambda: "ready: " in self.log.read_text(), self.process, self.log)
 
 
-def test_container_guide_runs_a_single_instance(seal: Seal, tmp_path: Path) -> None:
-    podman = Podman(seal, tmp_path / "log", {"dnslb.toml": CONFIG}, set())
+def test_container_guide_runs_a_single_instance(seal: SandboxFactory, tmp_path: Path) -> None:
+    podman = FakePodman(seal, tmp_path / "log", {"dnslb.toml": CONFIG}, set())
     shell = Shell(ROOT, {"podman": podman}, tmp_path)
     for heading in ("Build the image", "A single instance"):
-        for script in section(GUIDE, heading):
+        for script in section_commands(GUIDE, heading):
             shell.run(script)
-    sealed, process = podman.sealed, podman.process
-    assert sealed is not None
+    sandbox, process = podman.sandbox, podman.process
+    assert sandbox is not None
     assert process is not None
-    (check,) = last("HEALTHCHECK")
-    assert sealed.run(json.loads(check.partition("CMD ")[2]), USER).returncode == 0
-    assert sealed.run(["touch", "/var/lib/dnslb/x"], USER).returncode == 0
-    for place in ("/x", "/opt/dnslb/x", "/etc/dnslb/x"):
-        assert "Read-only" in sealed.run(["touch", place], USER).stderr
+    (check,) = final_stage_args("HEALTHCHECK")
+    assert sandbox.run(json.loads(check.partition("CMD ")[2]), USER).returncode == 0
+    assert sandbox.run(["touch", "/var/lib/dnslb/x"], USER).returncode == 0
+    for path in ("/x", "/opt/dnslb/x", "/etc/dnslb/x"):
+        assert "Read-only" in sandbox.run(["touch", path], USER).stderr
     process.send_signal(signal.SIGTERM)
     assert process.wait(timeout=WAIT_TIMEOUT_S) == 0
-    assert sealed.run(json.loads(check.partition("CMD ")[2]), USER).returncode != 0
+    assert sandbox.run(json.loads(check.partition("CMD ")[2]), USER).returncode != 0
     # Not before: what its thread has started ends with that thread.
     shell.close()
 
 
 def test_container_guide_runs_a_three_member_cluster(
-    seal: Seal, switch: Switch, tmp_path: Path
+    seal: SandboxFactory, switch: Switch, tmp_path: Path
 ) -> None:
     """The three hosts are emulated by this test's ``ssh`` and ``scp``."""
     tags = {f"registry.example.org/dnslb:{__version__}"}
-    hosts = {f"fra-{n}": Podman(seal, tmp_path / f"{n}.log", {}, tags) for n in (1, 2, 3)}
-    for number, podman in enumerate(hosts.values(), 1):
-        podman.connect = partial(switch.connect, address=f"10.0.0.{number}")
+    hosts = {f"fra-{n}": FakePodman(seal, tmp_path / f"{n}.log", {}, tags) for n in (1, 2, 3)}
+    for octet, podman in enumerate(hosts.values(), 1):
+        podman.connect = partial(switch.connect, address=f"10.0.0.{octet}")
 
     def ssh(argv: list[str], directory: Path, stdin: str) -> Reply:
         host, *command = argv
@@ -195,40 +210,40 @@ def test_container_guide_runs_a_three_member_cluster(
         return Reply()
 
     def scp(argv: list[str], directory: Path, stdin: str) -> Reply:
-        *sources, to = argv
-        host, path = to.split(":")
+        *sources, destination = argv
+        host, path = destination.split(":")
         for source in sources:
             name = path.removeprefix("/etc/dnslb/") or Path(source).name
             hosts[host].files[name] = (directory / source).read_bytes()
         return Reply()
 
-    here = tmp_path / "here"
-    here.mkdir()
-    (here / "tsig.key").write_text('key "k." { algorithm hmac-sha256; secret "c2VjcmV0"; };')
-    shell = Shell(here, {"ssh": ssh, "scp": scp}, tmp_path)
-    files, start = section(GUIDE, "Three members")
+    work_dir = tmp_path / "here"
+    work_dir.mkdir()
+    (work_dir / "tsig.key").write_text('key "k." { algorithm hmac-sha256; secret "c2VjcmV0"; };')
+    shell = Shell(work_dir, {"ssh": ssh, "scp": scp}, tmp_path)
+    files, start = section_commands(GUIDE, "Three members")
     # The usual profile is for quiet machines.
     shell.run(files.replace("<<END\n", '<<END\nraft-profile = "wan"\n'))
     shell.run(start)
-    wait(lambda: are_voters(hosts, shell.run("ssh fra-1 podman exec dnslb dnslbctl members")))
+    wait_for(lambda: are_voters(hosts, shell.run("ssh fra-1 podman exec dnslb dnslbctl members")))
     shell.close()
 
 
-def test_container_runs_under_an_arbitrary_uid(seal: Seal, tmp_path: Path) -> None:
+def test_container_runs_under_an_arbitrary_uid(seal: SandboxFactory, tmp_path: Path) -> None:
     """It runs in the directory that the image makes writable for group 0."""
-    (made,) = [rest for word, rest in instructions()[-1] if word == "RUN"]
-    assert "install -d -o 65532 -g 0 -m 0770 /var/lib/dnslb" in made
-    place = WritableDirectory("/var/lib/dnslb", Account("dnslb", 65_532, 0), 0o770)
-    sealed = seal(
-        entries=[Entry("/etc/dnslb/dnslb.toml", CONFIG, OPENSHIFT)],
-        places=[place, WritableDirectory("/tmp", OPENSHIFT, 0o1777)],
+    (run_script,) = [args for keyword, args in parse_stages()[-1] if keyword == "RUN"]
+    assert "install -d -o 65532 -g 0 -m 0770 /var/lib/dnslb" in run_script
+    state_dir = WritableDirectory("/var/lib/dnslb", Account("dnslb", 65_532, 0), 0o770)
+    sandbox = seal(
+        entries=[Entry("/etc/dnslb/dnslb.toml", CONFIG, OPENSHIFT_USER)],
+        writable_dirs=[state_dir, WritableDirectory("/tmp", OPENSHIFT_USER, 0o1777)],
     )
     log = tmp_path / "log"
-    process = sealed.start(["dnslb", "-cfg", "/etc/dnslb/dnslb.toml"], OPENSHIFT, {}, log)
+    process = sandbox.start(["dnslb", "-cfg", "/etc/dnslb/dnslb.toml"], OPENSHIFT_USER, {}, log)
     wait_until(lambda: "ready: " in log.read_text(), process, log)
-    done = sealed.run(["dnslbctl", "pause", "--reason", "a new disk"], OPENSHIFT)
-    assert done.returncode == 0, done.stderr
-    assert str(OPENSHIFT.uid) in sealed.run(["dnslbctl", "events"], OPENSHIFT).stdout
+    result = sandbox.run(["dnslbctl", "pause", "--reason", "a new disk"], OPENSHIFT_USER)
+    assert result.returncode == 0, result.stderr
+    assert str(OPENSHIFT_USER.uid) in sandbox.run(["dnslbctl", "events"], OPENSHIFT_USER).stdout
 
 
 # ----------------------------------------------------------------------------------- for real
@@ -241,22 +256,22 @@ class Buildah:
         self._directory = directory
         self._environ = {**os.environ, "STORAGE_DRIVER": "vfs", "BUILDAH_ISOLATION": "chroot"}
 
-    def __call__(self, *words: str) -> str:
+    def __call__(self, *args: str) -> str:
         store = ("--root", f"{self._directory}/store", "--runroot", f"{self._directory}/run")
-        done = subprocess.run(
-            ["buildah", *store, *words],
+        result = subprocess.run(
+            ["buildah", *store, *args],
             capture_output=True,
             text=True,
             check=False,
             cwd=ROOT,
             env=self._environ,
         )
-        assert done.returncode == 0, done.stdout[-3000:] + done.stderr[-3000:]
-        return done.stdout.strip()
+        assert result.returncode == 0, result.stdout[-3000:] + result.stderr[-3000:]
+        return result.stdout.strip()
 
-    def make_base(self) -> None:
+    def make_base_image(self) -> None:
         """Debian with its Python, from Debian's packages: there may be no registry of images."""
-        release = dict(
+        os_release = dict(
             line.split("=", 1) for line in Path("/etc/os-release").read_text().splitlines() if line
         )
         tarball = self._directory / "base.tar"
@@ -264,7 +279,7 @@ class Buildah:
             [
                 *("mmdebstrap", "--quiet", "--variant=minbase"),
                 "--include=python3,python3-venv,ca-certificates",
-                *(release["VERSION_CODENAME"].strip('"'), str(tarball)),
+                *(os_release["VERSION_CODENAME"].strip('"'), str(tarball)),
             ],
             check=True,
             capture_output=True,
@@ -280,7 +295,7 @@ class Buildah:
             f"--volume={p}:{p}:ro" for p in ("/etc/ssl/certs", "/etc/pip.conf") if Path(p).exists()
         ]
         environ = [f"--env={name}" for name in os.environ if PIP_VARIABLES.match(name)]
-        files = (f"--file={CONTAINERFILE}", f"--ignorefile={IGNORED}")
+        files = (f"--file={CONTAINERFILE}", f"--ignorefile={IGNORE_FILE}")
         self(
             "bud",
             *volumes,
@@ -300,28 +315,34 @@ def buildah(tmp_path: Path) -> Iterator[Buildah]:
         require_program(program)
     if os.geteuid() != 0:
         pytest.skip("cannot build an image: run as root")
-    made = Buildah(tmp_path)
-    yield made
-    made("rm", "--all")
-    made("rmi", "--all", "--force")
+    builder = Buildah(tmp_path)
+    yield builder
+    builder("rm", "--all")
+    builder("rmi", "--all", "--force")
 
 
 @pytest.mark.long
 def test_image_builds_and_stays_minimal(buildah: Buildah) -> None:
-    buildah.make_base()
+    buildah.make_base_image()
     buildah.build()
     container = buildah("from", "--pull-never", "localhost/dnslb")
     root = Path(buildah("mount", container))
     buildah("run", container, "--", "dnslb", "check", "-election", "singleton")
     # botocore still knows Route 53, and the services that issue credentials, such as STS for IRSA.
-    clients = (
+    clients_script = (
         "import botocore.session\n"
         "for service in ('route53', 'sso', 'sso-oidc', 'sts'):\n"
         "    botocore.session.Session().create_client(service, 'us-east-1', "
         "aws_access_key_id='fake', aws_secret_access_key='fake')"
     )
     buildah(
-        "run", "--env=AWS_EC2_METADATA_DISABLED=true", container, "--", "python3", "-c", clients
+        "run",
+        "--env=AWS_EC2_METADATA_DISABLED=true",
+        container,
+        "--",
+        "python3",
+        "-c",
+        clients_script,
     )
     buildah("run", container, "--", "test", "-x", "/usr/share/doc/dnslb/docs/deploy/exec/hosts")
     assert buildah("run", container, "--", "id", "-u") == "65532"

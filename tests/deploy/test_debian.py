@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from dnslb import __version__
-from tests.deploy.conftest import Boot
-from tests.deploy.debian import FILES, PYTHON, build, later_release, require_build_tools
-from tests.deploy.guides import section
-from tests.deploy.hosts import Host, blocks_of, wait
+from tests.deploy.conftest import HostFactory
+from tests.deploy.debian import FILES, PYTHON, build_package, later_release, require_build_tools
+from tests.deploy.guides import section_commands
+from tests.deploy.hosts import Host, blocks_of, wait_for
 from tests.deploy.manual import assert_manual_is_installed
 from tests.doubles.hosted.api import SECRET, Fault, Reply
 from tests.doubles.hosted.cloudflare import Cloudflare
@@ -25,15 +25,15 @@ from tests.tidy import ROOT
 __all__ = ["named"]
 
 GUIDE = ROOT / "docs/deploy/systemd/README.md"
-BY_HAND = "docs/deploy/systemd/by-hand.md"
+MANUAL_GUIDE = "docs/deploy/systemd/by-hand.md"
 A, B = "192.0.2.1", "192.0.2.2"
-WEB = f"""
+WEB_SERVERS_SCRIPT = f"""
 for address in {A} {B}; do
     ip address add $address dev lo
     systemd-run --unit web-$address /usr/bin/python3 -m http.server 80 --bind $address
 done
 """
-ASSUMED_ROLE = """<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult><Credentials>
+ASSUME_ROLE_RESPONSE = """<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult><Credentials>
 <AccessKeyId>ASIAROLE</AccessKeyId><SecretAccessKey>role-secret</SecretAccessKey>
 <SessionToken>role-token</SessionToken><Expiration>2100-01-01T00:00:00Z</Expiration>
 </Credentials></AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>"""
@@ -42,7 +42,7 @@ ASSUMED_ROLE = """<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityR
 @pytest.fixture(scope="module")
 def package(tmp_path_factory: pytest.TempPathFactory) -> Path:
     require_build_tools()
-    return build(tmp_path_factory.mktemp("debian"))
+    return build_package(tmp_path_factory.mktemp("debian"))
 
 
 @pytest.mark.timeout(550)  # includes the build of the package
@@ -65,13 +65,13 @@ def test_start_wrapper_survives_sighup_while_it_checks_the_configuration(tmp_pat
     assert subprocess.check_output(command, env=environ) == b"started\n"
 
 
-class Solo:
+class SingleHost:
     """A host with two web servers, whose name server is beside it."""
 
     def __init__(self, host: Host, dns_setup: BindSetup) -> None:
         self.host, self.dns_setup = host, dns_setup
         self.run = host.run
-        self.run(WEB)
+        self.run(WEB_SERVERS_SCRIPT)
         (host.files / "etc/bind/dnslb.key").write_bytes(dns_setup.key_file.read_bytes())
 
     def add(self, package: Path) -> str:
@@ -80,69 +80,69 @@ class Solo:
         return self.run(f"cd /root && apt install ./{package.name}")
 
     @property
-    def release(self) -> str:
+    def release_dir(self) -> str:
         """The directory that the daemon runs from."""
         pid = self.run("systemctl show --property=MainPID --value dnslb").strip()
         return self.run(f"tr '\\0' '\\n' </proc/{pid}/cmdline | sed -n '1s:/bin/.*::p'").strip()
 
-    def wait(self, *published: str) -> None:
-        wait(lambda: self.dns_setup.values(f"www.{ZONE}") == set(published))
+    def wait_published(self, *addresses: str) -> None:
+        wait_for(lambda: self.dns_setup.values(f"www.{ZONE}") == set(addresses))
 
 
 @pytest.fixture
-def solo(package: Path, boot: Boot, named: StartNamed, tmp_path: Path) -> Solo:
+def solo(package: Path, boot: HostFactory, named: StartNamed, tmp_path: Path) -> SingleHost:
     host = boot({"solo": "127.0.0.1"}, has_packages=True)["solo"]
     dns_setup = BindSetup(tmp_path, named, place=NetNamespace(pid=int(host.pid)))
     dns_setup.set_values(f"www.{ZONE}", A, B)
-    return Solo(host, dns_setup)
+    return SingleHost(host, dns_setup)
 
 
 @pytest.mark.timeout(550)  # everything in it starts from nothing
 def test_package_installs_refuses_an_incompatible_upgrade_and_uninstalls(
-    solo: Solo, package: Path
+    solo: SingleHost, package: Path
 ) -> None:
     [block] = blocks_of(GUIDE)
-    install, start = block.script.splitlines()
-    assert install == f"apt install ./dnslb_{__version__}_amd64.deb"
+    install_command, start = block.script.splitlines()
+    assert install_command == f"apt install ./dnslb_{__version__}_amd64.deb"
     solo.add(package)
     # The name server is at another port than usual, and not one that is configured on this host.
-    at = f"127.0.0.1:{solo.dns_setup.named.port} -bind-key-file /etc/bind/dnslb.key"
-    solo.run(start.replace(" -o ", f" -provider bind -bind-server {at} -o "))
+    server_args = f"127.0.0.1:{solo.dns_setup.named.port} -bind-key-file /etc/bind/dnslb.key"
+    solo.run(start.replace(" -o ", f" -provider bind -bind-server {server_args} -o "))
     # An address that never responded is unknown, and stays.
-    wait(lambda: "2 of 2 up" in solo.run("dnslbctl status"))
+    wait_for(lambda: "2 of 2 up" in solo.run("dnslbctl status"))
     solo.run(f"systemctl stop web-{B}")
-    solo.wait(A)
+    solo.wait_published(A)
 
     solo.run("sed -i '1i debug = true' /etc/dnslb/dnslb.toml")
-    said = solo.add(later_release(package, "9.0.0"))
-    assert "9.0.0 rejects the configuration" in said
-    assert solo.release == f"/usr/lib/dnslb/{__version__}"
+    output = solo.add(later_release(package, "9.0.0"))
+    assert "9.0.0 rejects the configuration" in output
+    assert solo.release_dir == f"/usr/lib/dnslb/{__version__}"
     solo.run("systemctl kill --signal=KILL dnslb && systemctl restart dnslb")
-    assert solo.release == f"/usr/lib/dnslb/{__version__}"
+    assert solo.release_dir == f"/usr/lib/dnslb/{__version__}"
     solo.run("sed -i 's/debug/verbose/' /etc/dnslb/dnslb.toml && systemctl restart dnslb")
-    assert solo.release == "/usr/lib/dnslb/9.0.0"
+    assert solo.release_dir == "/usr/lib/dnslb/9.0.0"
 
     assert "stay in DNS" in solo.run("apt purge dnslb")
     assert solo.dns_setup.values(f"www.{ZONE}") == {A}
-    left = "find /etc /usr/lib /usr/bin /var/lib -name '*dnslb*' -not -path '/etc/bind/*'"
-    assert solo.run(left) == ""
+    find_leftovers = "find /etc /usr/lib /usr/bin /var/lib -name '*dnslb*' -not -path '/etc/bind/*'"
+    assert solo.run(find_leftovers) == ""
 
 
 @pytest.mark.long
 @pytest.mark.timeout(550)  # as above
-def test_an_installation_by_hand_moves_to_the_package(solo: Solo, package: Path) -> None:
-    (install,) = section(BY_HAND, "1. Install")
-    solo.run(install.replace(f"dnslb-{__version__}", "dnslb-0.2.0"))
-    to_copy, to_start = section(BY_HAND, "A single instance")
-    solo.run(to_copy)
+def test_an_installation_by_hand_moves_to_the_package(solo: SingleHost, package: Path) -> None:
+    (install_script,) = section_commands(MANUAL_GUIDE, "1. Install")
+    solo.run(install_script.replace(f"dnslb-{__version__}", "dnslb-0.2.0"))
+    copy_script, to_start = section_commands(MANUAL_GUIDE, "A single instance")
+    solo.run(copy_script)
     to_start = to_start.replace('"10.0.0.53"', f'"127.0.0.1:{solo.dns_setup.named.port}"')
     solo.run(re.sub(r"10\.0\.0\.8(\d)", r"192.0.2.\1", to_start))
     solo.run(f"dnslbctl drain {B} --reason disk")
-    solo.wait(A)
+    solo.wait_published(A)
 
-    said = solo.add(package)
-    assert "dnslb.service.old" in said
-    assert solo.release == f"/usr/lib/dnslb/{__version__}"
+    output = solo.add(package)
+    assert "dnslb.service.old" in output
+    assert solo.release_dir == f"/usr/lib/dnslb/{__version__}"
     assert "disk" in solo.run("dnslbctl overrides")
     assert solo.run("systemctl is-enabled dnslb") == "enabled\n"
     assert solo.run("type -P dnslb") == "/usr/bin/dnslb\n"
@@ -151,13 +151,13 @@ def test_an_installation_by_hand_moves_to_the_package(solo: Solo, package: Path)
 @pytest.mark.long
 @pytest.mark.timeout(550)  # as above
 def test_service_fails_over_at_cloudflare_and_at_two_aws_accounts(
-    package: Path, boot: Boot
+    package: Path, boot: HostFactory
 ) -> None:
     """One account uses the key that ``dnslb init`` saved, and the other a web identity, as IRSA."""
     host, www = boot({"solo": "127.0.0.1"}, has_packages=True)["solo"], f"www.{ZONE}"
     apis = cloudflare, by_key, by_role = Cloudflare(), MotoRoute53(), MotoRoute53()
     by_role.keys = {"ASIAROLE": ("role-secret", "role-token")}
-    sts = MotoRoute53(faults=[Fault("POST", "/", Reply(200, ASSUMED_ROLE), times=100)])
+    sts = MotoRoute53(faults=[Fault("POST", "/", Reply(200, ASSUME_ROLE_RESPONSE), times=100)])
     for aws in (by_key, by_role):
         aws.add_zone(ZONE)
     with ExitStack() as stack:
@@ -167,15 +167,15 @@ def test_service_fails_over_at_cloudflare_and_at_two_aws_accounts(
         for api in apis:
             api.put(www, "A", 60, [A, B])
         (host.files / "root" / package.name).write_bytes(package.read_bytes())
-        host.run(f"{WEB}\ncd /root && apt install ./{package.name}")
-        init = f"dnslb init {www} -o /etc/dnslb/dnslb.toml --verify-servers off --provider"
+        host.run(f"{WEB_SERVERS_SCRIPT}\ncd /root && apt install ./{package.name}")
+        cmd = f"dnslb init {www} -o /etc/dnslb/dnslb.toml --verify-servers off --provider"
         output = host.run(
-            f"CLOUDFLARE_API_TOKEN={SECRET} {init} cloudflare --cloudflare-url {cloudflare.url}\n"
+            f"CLOUDFLARE_API_TOKEN={SECRET} {cmd} cloudflare --cloudflare-url {cloudflare.url}\n"
             "mv /etc/dnslb/dnslb.toml /tmp/cloudflare.toml"
         )
         output += host.run(
             f"export AWS_ACCESS_KEY_ID={KEY_ID} AWS_SECRET_ACCESS_KEY={SECRET}\n"
-            f"AWS_EC2_METADATA_DISABLED=true {init} route53 --route53-url {by_key.url}"
+            f"AWS_EC2_METADATA_DISABLED=true {cmd} route53 --route53-url {by_key.url}"
         )
         output += host.run("cat /tmp/cloudflare.toml /etc/dnslb/dnslb.toml")
         assert SECRET not in output
@@ -208,10 +208,10 @@ Environment=AWS_WEB_IDENTITY_TOKEN_FILE=/etc/dnslb/secrets/identity
 END
 systemctl daemon-reload && systemctl start dnslb
 """)
-        wait(lambda: all(api.history for api in apis))
+        wait_for(lambda: all(api.history for api in apis))
         # A failure before the existing records are adopted would be held for approval.
-        ready = (" 3 healthy\n", "6 addresses in the zone")
-        wait(lambda: all(text in host.run("dnslbctl status") for text in ready))
+        ready_texts = (" 3 healthy\n", "6 addresses in the zone")
+        wait_for(lambda: all(text in host.run("dnslbctl status") for text in ready_texts))
         host.run(f"systemctl stop web-{B}")
-        wait(lambda: all(api.history[-1][www, "A"][1] == [A] for api in apis))
+        wait_for(lambda: all(api.history[-1][www, "A"][1] == [A] for api in apis))
         assert b"WebIdentityToken=identity-token" in sts.calls[0].body

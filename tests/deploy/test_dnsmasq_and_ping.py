@@ -8,16 +8,16 @@ from pathlib import Path
 
 import pytest
 
-from tests.deploy.conftest import Boot
-from tests.deploy.guides import section
-from tests.deploy.hosts import wait
+from tests.deploy.conftest import HostFactory
+from tests.deploy.guides import section_commands
+from tests.deploy.hosts import wait_for
 from tests.deploy.systemd_host import GUIDE, write_certificates
 from tests.tidy import ROOT
 
 PAGE = "docs/providers/exec.md"
-NAS = ("192.168.1.10", "192.168.1.11")
-WHY = "dnslbctl why nas.home.arpa || true"
-PREPARE = f"""
+NAS_IPS = ("192.168.1.10", "192.168.1.11")
+WHY_COMMAND = "dnslbctl why nas.home.arpa || true"
+SETUP_SCRIPT = f"""
 cd docs/deploy/systemd
 rm /etc/systemd/system/dnslb.service.d/*
 install -m 644 -t /etc/systemd/system dnslb-agent.service
@@ -25,26 +25,28 @@ install -d -m 700 /etc/dnslb/agent
 echo "AGENT_FLAGS=-name ams-1 -upstream https://127.0.0.1:8443" >/etc/dnslb/agent.env
 ip link add lan type veth peer name nobody && ip link set lan up && ip link set nobody up
 ip address add 192.168.1.2/24 dev lan
-ip address add {NAS[0]}/32 dev lo
-ip address add {NAS[1]}/32 dev lo
+ip address add {NAS_IPS[0]}/32 dev lo
+ip address add {NAS_IPS[1]}/32 dev lo
 """
 
 
 @pytest.mark.long
-def test_ping_checks_fail_over_in_dnsmasq(boot: Boot, tmp_path: Path) -> None:
+def test_ping_checks_fail_over_in_dnsmasq(boot: HostFactory, tmp_path: Path) -> None:
     host = boot({"fra-1": "127.0.0.1"})["fra-1"]
-    host.run(section(str(GUIDE), "1. Install")[0])
-    host.run(PREPARE)
+    host.run(section_commands(str(GUIDE), "1. Install")[0])
+    host.run(SETUP_SCRIPT)
     write_certificates(host, tmp_path / "pki")
-    install, start = (block.replace("sudo ", "") for block in section(PAGE, "dnsmasq"))
+    install_script, start = (
+        block.replace("sudo ", "") for block in section_commands(PAGE, "dnsmasq")
+    )
     files = re.findall(r"(?ms)^```(?:ini|toml)\n(.*?)^```$", (ROOT / PAGE).read_text())
-    dnsmasq, toml, drop_in = files[:3]
+    dnsmasq_conf, toml, drop_in = files[:3]
     agents = 'agents = ["fra-1", "ams-1"]\nhealthd-listen = "127.0.0.1:8443"\n'
     toml = toml.replace("tcp://", "ping://").replace(":445", "")
-    (host.files / "etc/dnsmasq.conf").write_text(dnsmasq)
+    (host.files / "etc/dnsmasq.conf").write_text(dnsmasq_conf)
     (host.files / "etc/dnslb/dnslb.toml").write_text(toml)
     (host.files / "etc/systemd/system/dnslb.service.d/override.conf").write_text(drop_in)
-    host.run(install)
+    host.run(install_script)
     host.run("systemd-run dnsmasq --keep-in-foreground --no-resolv --user=kim --group=kim")
     host.run("systemctl daemon-reload")
     host.run(start)
@@ -52,14 +54,14 @@ def test_ping_checks_fail_over_in_dnsmasq(boot: Boot, tmp_path: Path) -> None:
     host.run("cp docs/deploy/systemd/*.d/agents.conf /etc/systemd/system/dnslb.service.d")
     host.run("systemctl daemon-reload && systemctl restart dnslb dnslb-agent")
 
-    def served() -> set[str]:
+    def served_ips() -> set[str]:
         return set(host.run("dig +short nas.home.arpa @127.0.0.1").split())
 
-    wait(lambda: re.search("ams-1 .*ping_group_range", host.run(WHY)) is not None)
-    assert served() == set()
+    wait_for(lambda: re.search("ams-1 .*ping_group_range", host.run(WHY_COMMAND)) is not None)
+    assert served_ips() == set()
     # The host's own /proc/sys is read-only. A new network namespace allows no group to ping.
-    allow = "echo 0 2147483647 >/proc/sys/net/ipv4/ping_group_range"
-    subprocess.run(["nsenter", f"--target={host.pid}", "--net", "sh", "-c", allow], check=True)
-    wait(lambda: served() == set(NAS))
-    host.run(f"ip address del {NAS[1]}/32 dev lo")
-    wait(lambda: served() == {NAS[0]})
+    allow_ping = "echo 0 2147483647 >/proc/sys/net/ipv4/ping_group_range"
+    subprocess.run(["nsenter", f"--target={host.pid}", "--net", "sh", "-c", allow_ping], check=True)
+    wait_for(lambda: served_ips() == set(NAS_IPS))
+    host.run(f"ip address del {NAS_IPS[1]}/32 dev lo")
+    wait_for(lambda: served_ips() == {NAS_IPS[0]})

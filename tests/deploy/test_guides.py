@@ -21,8 +21,8 @@ from dnslb.election.raft.consensus.log import (
 from dnslb.election.raft.storage.sqlite_store import SqliteStore
 from tests.deploy.admission import define_prometheus_kinds
 from tests.deploy.cluster import Cluster
-from tests.deploy.conftest import Seal
-from tests.deploy.guides import Shell, headings, section
+from tests.deploy.conftest import SandboxFactory
+from tests.deploy.guides import Shell, headings, section_commands
 from tests.deploy.pods import RunningPod
 from tests.deploy.sandbox import Account, Entry
 from tests.deploy.virtual_network import GATEWAY, Switch
@@ -32,33 +32,38 @@ from tests.tidy import ROOT
 
 __all__ = ["named"]
 
-HELM = "docs/deploy/helm/README.md"
-KUBERNETES = "docs/deploy/kubernetes/README.md"
-CONTAINER = "docs/deploy/container/README.md"
-FIRST = "What you need"
+HELM_GUIDE = "docs/deploy/helm/README.md"
+K8S_GUIDE = "docs/deploy/kubernetes/README.md"
+CONTAINER_GUIDE = "docs/deploy/container/README.md"
+PREREQUISITES = "What you need"
 WWW = f"www.{ZONE}"
 AGENTS_HOST = "dnslb-agents.example.org"
-THREE = [f"dnslb-{number}" for number in range(3)]
+POD_NAMES = [f"dnslb-{i}" for i in range(3)]
 
 
-FOLLOWED = {
-    HELM: {FIRST, "Three members with raft", "Two replicas with a Lease", "Monitor it"},
-    CONTAINER: {"Build the image", "A single instance", "Three members"},
+TESTED_SECTIONS = {
+    HELM_GUIDE: {
+        PREREQUISITES,
+        "Three members with raft",
+        "Two replicas with a Lease",
+        "Monitor it",
+    },
+    CONTAINER_GUIDE: {"Build the image", "A single instance", "Three members"},
 }
-FOLLOWED[KUBERNETES] = FOLLOWED[HELM] | {
+TESTED_SECTIONS[K8S_GUIDE] = TESTED_SECTIONS[HELM_GUIDE] | {
     "Use the tools in the pod",
     "Change it",
     "The majority is lost",
 }
 
 
-@pytest.mark.parametrize("page", FOLLOWED)
+@pytest.mark.parametrize("page", TESTED_SECTIONS)
 def test_every_guide_section_is_covered_by_a_test(page: str) -> None:
     """The tests are here and in test_container.py."""
-    assert set(headings(page)) == FOLLOWED[page]
+    assert set(headings(page)) == TESTED_SECTIONS[page]
 
 
-class Machine(NamedTuple):
+class Workstation(NamedTuple):
     """The machine on which a guide starts, with the source, a key and access to a cluster."""
 
     directory: Path
@@ -66,33 +71,33 @@ class Machine(NamedTuple):
     cluster: Cluster
     dns_setup: BindSetup
 
-    def follow(self, page: str, heading: str, **instead: str) -> str:
+    def run_section(self, page: str, heading: str, **replacements: str) -> str:
         """Run the commands below the heading, and return their output.
 
-        ``instead`` has the replacements that the guide's text describes.
+        ``replacements`` has the replacements that the guide's text describes.
         """
-        scripts = section(page, heading)
-        for old, new in instead.items():
-            assert any(old in script for script in scripts)
-            scripts = [script.replace(old, new) for script in scripts]
+        scripts = section_commands(page, heading)
+        for old_text, new_text in replacements.items():
+            assert any(old_text in script for script in scripts)
+            scripts = [script.replace(old_text, new_text) for script in scripts]
         return "".join(map(self.shell.run, scripts))
 
-    def publishes(self) -> bool:
+    def is_published(self) -> bool:
         return self.dns_setup.values(WWW) == {"192.0.2.1"}
 
     def has_three_voters(self) -> bool:
-        done = self.cluster.pods["dnslb-0"].run("dnslbctl", "--json", "members")
-        members = json.loads(done.stdout or "[]")
-        return [member["id"] for member in members if member["suffrage"] == "voter"] == THREE
+        result = self.cluster.pods["dnslb-0"].run("dnslbctl", "--json", "members")
+        members = json.loads(result.stdout or "[]")
+        return [member["id"] for member in members if member["suffrage"] == "voter"] == POD_NAMES
 
 
 @pytest.fixture
 def machine(
-    kube: Namespace, seal: Seal, switch: Switch, named: StartNamed, tmp_path: Path
-) -> Iterator[Machine]:
-    source, work = tmp_path / "source", tmp_path / "cluster"
+    kube: Namespace, seal: SandboxFactory, switch: Switch, named: StartNamed, tmp_path: Path
+) -> Iterator[Workstation]:
+    source, work_dir = tmp_path / "source", tmp_path / "cluster"
     shutil.copytree(ROOT / "docs/deploy", source / "docs/deploy")
-    dns_setup = BindSetup(source, named, place=switch.place(GATEWAY))
+    dns_setup = BindSetup(source, named, place=switch.netns_at(GATEWAY))
     # As an operator edits them.
     toml = (
         'owner-id = "tests"\nprovider = "bind"\n'
@@ -107,20 +112,20 @@ def machine(
     # The usual profile is for quiet machines.
     toml = f'raft-profile = "wan"\n{toml}'
     (source / "docs/deploy/kubernetes/raft/dnslb.toml").write_text(toml)
-    with_agents = source / "docs/deploy/kubernetes/raft-with-agents/dnslb.toml"
-    with_agents.write_text(f'agents = ["fra-1"]\n{toml}')
-    work.mkdir()
+    agents_config = source / "docs/deploy/kubernetes/raft-with-agents/dnslb.toml"
+    agents_config.write_text(f'agents = ["fra-1"]\n{toml}')
+    work_dir.mkdir()
     for path in source.rglob("kustomization.yaml"):
         path.write_text(path.read_text().replace("namespace: dns\n", f"namespace: {kube.name}\n"))
     define_prometheus_kinds(kube)
-    cluster = Cluster(kube, seal, switch, work)
-    shell = Shell(source, {"kubectl": cluster.kubectl, "helm": cluster.helm}, work)
-    yield Machine(source, shell, cluster, dns_setup)
+    cluster = Cluster(kube, seal, switch, work_dir)
+    shell = Shell(source, {"kubectl": cluster.kubectl, "helm": cluster.helm}, work_dir)
+    yield Workstation(source, shell, cluster, dns_setup)
     shell.close()
     cluster.close()
 
 
-def start_agent(machine: Machine, seal: Seal, switch: Switch) -> None:
+def start_agent(machine: Workstation, make_sandbox: SandboxFactory, switch: Switch) -> None:
     """Outside of the cluster; it reports to the second member."""
     account = Account("agent", 1000, 1000)
     files = ("ca.crt", "fra-1.crt", "fra-1.key")
@@ -129,25 +134,25 @@ def start_agent(machine: Machine, seal: Seal, switch: Switch) -> None:
         for name in files
     ]
     hosts = {AGENTS_HOST: machine.cluster.pods["dnslb-1"].address}
-    sealed = seal(accounts=(account,), entries=entries, hosts=hosts)
-    switch.connect(sealed, "10.1.0.100")
-    words = ("dnslb", "agent", "-name", "fra-1", "-upstream", f"https://{AGENTS_HOST}:8443")
+    sandbox = make_sandbox(accounts=(account,), entries=entries, hosts=hosts)
+    switch.connect(sandbox, "10.1.0.100")
+    args = ("dnslb", "agent", "-name", "fra-1", "-upstream", f"https://{AGENTS_HOST}:8443")
     ca, crt, key = (f"/agent/{name}" for name in files)
-    command = [*words, "-ca", ca, "-crt", crt, "-key", key]
-    sealed.start(command, account, {}, machine.directory / "agent.log")
+    command = [*args, "-ca", ca, "-crt", crt, "-key", key]
+    sandbox.start(command, account, {}, machine.directory / "agent.log")
 
 
-def hears_agent(pod: RunningPod) -> bool:
+def has_agent_report(pod: RunningPod) -> bool:
     return any(agent["fresh"] for agent in pod.status()["agents"] if agent["name"] == "fra-1")
 
 
 def test_kubernetes_guide_runs_three_members_and_an_agent(
-    machine: Machine, seal: Seal, switch: Switch
+    machine: Workstation, seal: SandboxFactory, switch: Switch
 ) -> None:
     """The guide's changes for remote agents apply. A report to one member reaches the others."""
-    machine.follow(KUBERNETES, FIRST)
-    machine.follow(
-        KUBERNETES,
+    machine.run_section(K8S_GUIDE, PREREQUISITES)
+    machine.run_section(
+        K8S_GUIDE,
         "Three members with raft",
         **{
             "-role member": f"-role member -host {AGENTS_HOST}",
@@ -159,81 +164,83 @@ def test_kubernetes_guide_runs_three_members_and_an_agent(
     start_agent(machine, seal, switch)
     pods = machine.cluster.pods
     for pod in pods.values():
-        pod.wait(partial(hears_agent, pod))
-    pods["dnslb-0"].wait(machine.publishes)
-    machine.follow(KUBERNETES, "Monitor it")
+        pod.wait(partial(has_agent_report, pod))
+    pods["dnslb-0"].wait(machine.is_published)
+    machine.run_section(K8S_GUIDE, "Monitor it")
     assert machine.cluster.kube.get("PrometheusRule", "dnslb")
-    machine.follow(KUBERNETES, "Change it")
+    machine.run_section(K8S_GUIDE, "Change it")
     for pod in pods.values():
         pod.terminate()
     for pod in pods.values():
-        pod.wait_end()
+        pod.wait_exit()
         assert "secret" not in pod.log
 
 
-def test_kubernetes_guide_recovers_from_a_lost_quorum(machine: Machine, tmp_path: Path) -> None:
+def test_kubernetes_guide_recovers_from_a_lost_quorum(machine: Workstation, tmp_path: Path) -> None:
     """One of the three members still has its volume."""
-    kept = tmp_path / "volume"
-    (kept / "dnslb-0").mkdir(parents=True)
-    store = SqliteStore(kept / "dnslb-0")
+    volume_dir = tmp_path / "volume"
+    (volume_dir / "dnslb-0").mkdir(parents=True)
+    store = SqliteStore(volume_dir / "dnslb-0")
     members = (
-        RaftServer(name, f"{name}.dnslb-raft:3648", "voter", f"0{name[-1]}") for name in THREE
+        RaftServer(name, f"{name}.dnslb-raft:3648", "voter", f"0{name[-1]}") for name in POD_NAMES
     )
-    journal = RaftLog(store)
-    journal.append(bootstrap_entry(RaftConfiguration("0a", 1_700_000_000, tuple(members))))
-    journal.sync()
-    journal.close()
-    for path in (kept, *kept.rglob("*")):
+    raft_log = RaftLog(store)
+    raft_log.append(bootstrap_entry(RaftConfiguration("0a", 1_700_000_000, tuple(members))))
+    raft_log.sync()
+    raft_log.close()
+    for path in (volume_dir, *volume_dir.rglob("*")):
         os.chown(path, 65532, 65532)
     cluster = machine.cluster
-    cluster.kept = {"dnslb-0": {"/var/lib/dnslb": kept}}
-    cluster.runs = False
-    machine.follow(KUBERNETES, FIRST)
-    machine.follow(KUBERNETES, "Three members with raft")
-    cluster.runs = True
-    machine.follow(KUBERNETES, "The majority is lost")
+    cluster.persistent_dirs = {"dnslb-0": {"/var/lib/dnslb": volume_dir}}
+    cluster.runs_pods = False
+    machine.run_section(K8S_GUIDE, PREREQUISITES)
+    machine.run_section(K8S_GUIDE, "Three members with raft")
+    cluster.runs_pods = True
+    machine.run_section(K8S_GUIDE, "The majority is lost")
     cluster.pods["dnslb-0"].wait(machine.has_three_voters)
-    cluster.pods["dnslb-0"].wait(machine.publishes)
+    cluster.pods["dnslb-0"].wait(machine.is_published)
 
 
-def test_kubernetes_guide_runs_two_replicas_with_a_lease(machine: Machine) -> None:
-    machine.follow(KUBERNETES, FIRST)
-    machine.follow(KUBERNETES, "Two replicas with a Lease")
+def test_kubernetes_guide_runs_two_replicas_with_a_lease(machine: Workstation) -> None:
+    machine.run_section(K8S_GUIDE, PREREQUISITES)
+    machine.run_section(K8S_GUIDE, "Two replicas with a Lease")
     pods = [*machine.cluster.pods.values()]
-    pods[0].wait(machine.publishes)
-    order: list[RunningPod] = []
-    pods[0].wait(lambda: bool(order.extend(in_order(pods)) or order))
-    leader, standby = order
-    said = machine.follow(KUBERNETES, "Use the tools in the pod")
-    assert "instance:        dnslb-0, election k8s" in said
-    assert "nothing would change" in said
+    pods[0].wait(machine.is_published)
+    ordered_pods: list[RunningPod] = []
+    pods[0].wait(lambda: bool(ordered_pods.extend(leader_first(pods)) or ordered_pods))
+    leader, standby = ordered_pods
+    output = machine.run_section(K8S_GUIDE, "Use the tools in the pod")
+    assert "instance:        dnslb-0, election k8s" in output
+    assert "nothing would change" in output
     leader.terminate()
-    leader.wait_end()
+    leader.wait_exit()
     standby.wait(lambda: standby.status()["role"] == "leader")
     for pod in pods:
         assert "secret" not in pod.log
 
 
-def in_order(pods: list[RunningPod]) -> list[RunningPod]:
+def leader_first(pods: list[RunningPod]) -> list[RunningPod]:
     """Return the members with the leader first, once the other one knows it."""
-    seen = [pod.status() for pod in pods]
-    first = [pod for pod, status in zip(pods, seen, strict=True) if status["role"] == "leader"]
-    known = {(status["leader"] or {}).get("id") for status in seen}
-    if len(first) != 1 or known != {first[0].pod.name}:
+    statuses = [pod.status() for pod in pods]
+    leaders = [
+        pod for pod, status in zip(pods, statuses, strict=True) if status["role"] == "leader"
+    ]
+    leader_ids = {(status["leader"] or {}).get("id") for status in statuses}
+    if len(leaders) != 1 or leader_ids != {leaders[0].pod.name}:
         return []
-    return sorted(pods, key=lambda pod: pod is not first[0])
+    return sorted(pods, key=lambda pod: pod is not leaders[0])
 
 
-def test_helm_guide_commands_run_as_written(machine: Machine) -> None:
+def test_helm_guide_commands_run_as_written(machine: Workstation) -> None:
     """Its pods are those of the plain manifests, so they are not run again."""
-    machine.cluster.runs = False
-    machine.follow(HELM, FIRST)
-    said = machine.follow(HELM, "Three members with raft")
-    for command in section(HELM, "Three members with raft")[-1].splitlines():
-        assert f"  {command}\n" in said + "\n", "what it prints is what the guide says"
-    machine.follow(HELM, "Monitor it")
+    machine.cluster.runs_pods = False
+    machine.run_section(HELM_GUIDE, PREREQUISITES)
+    output = machine.run_section(HELM_GUIDE, "Three members with raft")
+    for command in section_commands(HELM_GUIDE, "Three members with raft")[-1].splitlines():
+        assert f"  {command}\n" in output + "\n", "what it prints is what the guide says"
+    machine.run_section(HELM_GUIDE, "Monitor it")
     for kind in ("PrometheusRule", "ServiceMonitor"):
         assert machine.cluster.kube.get(kind, "dnslb")["metadata"]["labels"]["release"]
     machine.shell.run("helm uninstall dnslb -n dns")
     machine.cluster.pods.clear()
-    machine.follow(HELM, "Two replicas with a Lease")
+    machine.run_section(HELM_GUIDE, "Two replicas with a Lease")

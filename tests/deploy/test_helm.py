@@ -16,14 +16,14 @@ from tests.deploy.admission import assert_accepted, dry_run
 from tests.deploy.manifests import (
     CHART,
     MODES,
-    Object,
+    Manifest,
     Pod,
-    documents,
+    find_one,
+    find_workload,
     helm,
-    kustomized,
-    one,
-    rendered,
-    workload,
+    parse_manifests,
+    render_chart,
+    render_kustomize,
 )
 from tests.system.kubernetes.kube_namespace import Namespace
 from tests.tidy import ROOT
@@ -37,11 +37,11 @@ VALUES = {
 }
 
 
-def plain(objects: list[Object]) -> list[Object]:
+def normalize(objects: list[Manifest]) -> list[Manifest]:
     """Remove what each tool adds: digests, labels, and the API's defaults."""
     text = re.sub(r"dnslb-config-[a-z0-9]{10}\b", "dnslb-config", json.dumps(objects))
-    found: list[Object] = json.loads(text)
-    for entry in found:
+    manifests: list[Manifest] = json.loads(text)
+    for entry in manifests:
         for label in HELM_LABELS:
             entry["metadata"]["labels"].pop(label, None)
         template = entry.get("spec", {}).get("template")
@@ -50,40 +50,42 @@ def plain(objects: list[Object]) -> list[Object]:
         template["metadata"].pop("annotations", None)
         (container,) = template["spec"]["containers"]
         assert container.pop("imagePullPolicy", "IfNotPresent") == "IfNotPresent"
-        named = ("volumeMounts", "env", "ports")
-        for one_list in (*(container[key] for key in named), template["spec"]["volumes"]):
-            one_list.sort(key=lambda item: str(item["name"]))
-    return sorted(found, key=lambda entry: (entry["kind"], entry["metadata"]["name"]))
+        list_keys = ("volumeMounts", "env", "ports")
+        for named_items in (*(container[key] for key in list_keys), template["spec"]["volumes"]):
+            named_items.sort(key=lambda item: str(item["name"]))
+    return sorted(manifests, key=lambda entry: (entry["kind"], entry["metadata"]["name"]))
 
 
 @pytest.mark.parametrize("mode", MODES)
 def test_chart_renders_the_same_objects_as_the_plain_manifests(mode: str) -> None:
-    config = one(kustomized(mode), "ConfigMap")["data"]["dnslb.toml"]
-    chart = rendered("--set", VALUES[mode], "--set-literal", f"config={config}")
+    config = find_one(render_kustomize(mode), "ConfigMap")["data"]["dnslb.toml"]
+    chart = render_chart("--set", VALUES[mode], "--set-literal", f"config={config}")
     # The guide of the plain manifests makes it by hand.
-    chart = [found for found in chart if not found["metadata"]["name"].endswith("-founder")]
-    ours, theirs = plain(chart), plain(kustomized(mode))
-    assert [(o["kind"], o["metadata"]["name"]) for o in ours] == [
-        (o["kind"], o["metadata"]["name"]) for o in theirs
+    chart = [
+        manifest for manifest in chart if not manifest["metadata"]["name"].endswith("-founder")
     ]
-    for left, right in zip(ours, theirs, strict=True):
-        assert left == right
+    chart_objects, plain_objects = normalize(chart), normalize(render_kustomize(mode))
+    assert [(o["kind"], o["metadata"]["name"]) for o in chart_objects] == [
+        (o["kind"], o["metadata"]["name"]) for o in plain_objects
+    ]
+    for actual, expected in zip(chart_objects, plain_objects, strict=True):
+        assert actual == expected
 
 
 def test_default_config_matches_the_plain_manifests() -> None:
     values = yaml.safe_load((CHART / "values.yaml").read_text())
-    theirs = one(kustomized("raft"), "ConfigMap")["data"]["dnslb.toml"]
-    assert tomllib.loads(values["config"]) == tomllib.loads(theirs)
+    plain_config = find_one(render_kustomize("raft"), "ConfigMap")["data"]["dnslb.toml"]
+    assert tomllib.loads(values["config"]) == tomllib.loads(plain_config)
 
 
 def test_helm_finds_nothing_wrong() -> None:
     for election in ELECTIONS:
-        done = helm("lint", "--strict", "--quiet", str(CHART), "--set", f"election={election}")
-        assert done.returncode == 0, done.stdout
+        result = helm("lint", "--strict", "--quiet", str(CHART), "--set", f"election={election}")
+        assert result.returncode == 0, result.stdout
 
 
 @pytest.mark.parametrize(
-    ("given", "complaint"),
+    ("setting", "expected_error"),
     [
         ("election=paxos", "/election"),
         ("replicas=-1", "/replicas"),
@@ -100,10 +102,10 @@ def test_helm_finds_nothing_wrong() -> None:
         ("agents.enabled=true,election=k8s", "/election"),
     ],
 )
-def test_wrong_values_are_refused(given: str, complaint: str) -> None:
-    done = helm("template", "dnslb", str(CHART), "--set", given)
-    assert done.returncode != 0
-    assert complaint in done.stderr
+def test_wrong_values_are_refused(setting: str, expected_error: str) -> None:
+    result = helm("template", "dnslb", str(CHART), "--set", setting)
+    assert result.returncode != 0
+    assert expected_error in result.stderr
 
 
 DIGEST = f"sha256:{'0a' * 32}"
@@ -113,14 +115,17 @@ SIDECAR = {
     "volumeMounts": [{"name": "more", "mountPath": "/more"}],
     "securityContext": {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}},
 }
-SPREAD = {"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "ScheduleAnyway"}
-EVERYTHING: dict[str, Any] = {
+SPREAD_CONSTRAINT = {"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "ScheduleAnyway"}
+ALL_VALUES: dict[str, Any] = {
     "component": "public",
     "extraContainers": [SIDECAR],
     "extraInitContainers": [{**SIDECAR, "name": "init"}],
     "dnsPolicy": "None",
     "dnsConfig": {"nameservers": ["192.0.2.53"]},
-    "topologySpreadConstraints": [SPREAD, {**SPREAD, "topologyKey": "rack", "labelSelector": {}}],
+    "topologySpreadConstraints": [
+        SPREAD_CONSTRAINT,
+        {**SPREAD_CONSTRAINT, "topologyKey": "rack", "labelSelector": {}},
+    ],
     "replicaCount": 5,
     "commonLabels": {"team": "dns", "app.kubernetes.io/name": "not ours"},
     "image": {"repository": "r.example.org/d", "tag": "2", "digest": DIGEST},
@@ -144,135 +149,163 @@ EVERYTHING: dict[str, Any] = {
     "podAnnotations": {"a": "b"},
     "podLabels": {"c": "d"},
 }
-AS_GIVEN = ("imagePullSecrets", "priorityClassName", "nodeSelector", "affinity", "tolerations")
-AS_GIVEN += ("dnsPolicy", "dnsConfig")
+PASS_THROUGH_KEYS = (
+    "imagePullSecrets",
+    "priorityClassName",
+    "nodeSelector",
+    "affinity",
+    "tolerations",
+)
+PASS_THROUGH_KEYS += ("dnsPolicy", "dnsConfig")
 
 
 def test_every_chart_value_is_in_the_schema_and_tested() -> None:
-    known = yaml.safe_load((CHART / "values.yaml").read_text()).keys()
-    schema = json.loads((CHART / "values.schema.json").read_text())["properties"].keys()
-    assert schema - {"global"} == known
-    named = {"election", "config", "replicas", "resources", "nameOverride", "fullnameOverride"}
-    named |= {"serviceMonitor", "prometheusRule", "checkSecrets", "enabled", "rbac", "hostNetwork"}
-    named |= {"discovery"}
-    assert known == EVERYTHING.keys() | named
+    value_keys = yaml.safe_load((CHART / "values.yaml").read_text()).keys()
+    schema_keys = json.loads((CHART / "values.schema.json").read_text())["properties"].keys()
+    assert schema_keys - {"global"} == value_keys
+    tested_keys = {
+        "election",
+        "config",
+        "replicas",
+        "resources",
+        "nameOverride",
+        "fullnameOverride",
+    }
+    tested_keys |= {
+        "serviceMonitor",
+        "prometheusRule",
+        "checkSecrets",
+        "enabled",
+        "rbac",
+        "hostNetwork",
+    }
+    tested_keys |= {"discovery"}
+    assert value_keys == ALL_VALUES.keys() | tested_keys
 
 
 @pytest.mark.parametrize("election", ELECTIONS)
 def test_every_value_takes_effect(kube: Namespace, election: str, tmp_path: Path) -> None:
     """Under another name, in which all names must agree."""
     path = tmp_path / "values.yaml"
-    given = copy.deepcopy({"election": election, **EVERYTHING})
-    given["agents"]["enabled"] = election == "raft"
-    path.write_text(yaml.safe_dump(given))
-    done = helm("template", "east", str(CHART), "--values", str(path), "--namespace", "n")
-    assert done.returncode == 0, done.stderr
-    objects = [found for found in yaml.safe_load_all(done.stdout) if found]
+    values = copy.deepcopy({"election": election, **ALL_VALUES})
+    values["agents"]["enabled"] = election == "raft"
+    path.write_text(yaml.safe_dump(values))
+    result = helm("template", "east", str(CHART), "--values", str(path), "--namespace", "n")
+    assert result.returncode == 0, result.stderr
+    objects = [manifest for manifest in yaml.safe_load_all(result.stdout) if manifest]
     assert_accepted(kube, objects)
-    for found in objects:
-        assert found["metadata"]["namespace"] == "n"
-        assert found["metadata"]["labels"]["team"] == "dns"
-        assert found["metadata"]["labels"]["app.kubernetes.io/name"] == "dnslb"
-    names = {found["metadata"]["name"] for found in objects}
+    for manifest in objects:
+        assert manifest["metadata"]["namespace"] == "n"
+        assert manifest["metadata"]["labels"]["team"] == "dns"
+        assert manifest["metadata"]["labels"]["app.kubernetes.io/name"] == "dnslb"
+    names = {manifest["metadata"]["name"] for manifest in objects}
     assert {name for name in names if not name.startswith("east-dnslb")} == {"robot"}
-    assert "NetworkPolicy" not in {found["kind"] for found in objects}
-    assert one(objects, "ServiceAccount")["metadata"]["annotations"] == {"a": "b"}
-    ours = workload(objects)
-    pod = Pod(ours, "east-dnslb-0", "n")
-    assert ours["spec"]["replicas"] == 5
+    assert "NetworkPolicy" not in {manifest["kind"] for manifest in objects}
+    assert find_one(objects, "ServiceAccount")["metadata"]["annotations"] == {"a": "b"}
+    chart_workload = find_workload(objects)
+    pod = Pod(chart_workload, "east-dnslb-0", "n")
+    assert chart_workload["spec"]["replicas"] == 5
     assert pod.container["image"] == f"r.example.org/d@{DIGEST}"
     assert pod.container["args"][-3:] == ["-debug", "-drift", "report"]
     assert pod.container["env"][-1] == {"name": "AUTODNS_USERNAME", "value": "u"}
-    for key in AS_GIVEN:
-        assert pod.spec[key] == EVERYTHING[key]
+    for key in PASS_THROUGH_KEYS:
+        assert pod.spec[key] == ALL_VALUES[key]
     assert pod.spec["containers"][1:] == [SIDECAR]
-    assert pod.spec["initContainers"] == EVERYTHING["extraInitContainers"]
-    spread = [one["labelSelector"] for one in pod.spec["topologySpreadConstraints"]]
-    assert spread == [ours["spec"]["selector"], {}]
+    assert pod.spec["initContainers"] == ALL_VALUES["extraInitContainers"]
+    spread_selectors = [
+        constraint["labelSelector"] for constraint in pod.spec["topologySpreadConstraints"]
+    ]
+    assert spread_selectors == [chart_workload["spec"]["selector"], {}]
     assert pod.spec["serviceAccountName"] == "robot"
     assert not {"runAsUser", "runAsGroup", "fsGroup"} & pod.spec["securityContext"].keys()
     assert pod.spec["securityContext"]["runAsNonRoot"] is True
     assert pod.container["securityContext"]["readOnlyRootFilesystem"] is False
-    metadata = ours["spec"]["template"]["metadata"]
+    metadata = chart_workload["spec"]["template"]["metadata"]
     assert metadata["annotations"]["a"] == "b"
     assert metadata["labels"].items() >= {"c": "d", "team": "dns"}.items()
-    assert "team" not in ours["spec"]["selector"]["matchLabels"], "it cannot be changed later"
+    assert "team" not in chart_workload["spec"]["selector"]["matchLabels"], (
+        "it cannot be changed later"
+    )
     assert "/etc/dnslb/provider" not in pod.mounts
     assert pod.mounts["/more"][1] == {"name": "more", "emptyDir": {}}
     if election == "raft":
         assert pod.mounts["/etc/dnslb/tls"][1]["secret"]["secretName"] == "t"
-        assert ours["spec"]["serviceName"] in names
+        assert chart_workload["spec"]["serviceName"] in names
         address = pod.environ({})["RAFT_ADDRESS"]
-        assert address == f"east-dnslb-0.{ours['spec']['serviceName']}:3648"
-        (claim,) = ours["spec"]["volumeClaimTemplates"]
+        assert address == f"east-dnslb-0.{chart_workload['spec']['serviceName']}:3648"
+        (claim,) = chart_workload["spec"]["volumeClaimTemplates"]
         assert claim["spec"]["storageClassName"] == "fast"
-        assert one(objects, "Service", "agents")["spec"]["type"] == "LoadBalancer"
+        assert find_one(objects, "Service", "agents")["spec"]["type"] == "LoadBalancer"
     else:
         assert pod.environ({})["K8S_LOCK_NAME"] == "lock"
-        locks = {
-            name for rule in one(objects, "Role")["rules"] for name in rule.get("resourceNames", [])
+        lock_names = {
+            name
+            for rule in find_one(objects, "Role")["rules"]
+            for name in rule.get("resourceNames", [])
         }
-        assert locks == {"lock"}
-        (subject,) = one(objects, "RoleBinding")["subjects"]
+        assert lock_names == {"lock"}
+        (subject,) = find_one(objects, "RoleBinding")["subjects"]
         assert subject["name"] == "robot"
 
 
 @pytest.mark.parametrize(
-    ("given", "name"),
+    ("setting", "name"),
     [
         ("fullnameOverride=edge", "edge"),
         ("nameOverride=names", "dnslb-names"),
         ("nameOverride=dns", "dnslb"),
     ],
 )
-def test_the_name_can_be_chosen(given: str, name: str) -> None:
-    objects = rendered("--set", given)
-    assert workload(objects)["metadata"]["name"] == name
+def test_the_name_can_be_chosen(setting: str, name: str) -> None:
+    objects = render_chart("--set", setting)
+    assert find_workload(objects)["metadata"]["name"] == name
     assert {o["metadata"]["name"].removeprefix(name)[:1] for o in objects} == {"", "-"}
 
 
 def test_only_the_first_pod_bootstraps_and_only_on_install() -> None:
-    founder = one(rendered(), "ConfigMap", "dnslb-founder")
-    maps = {"dnslb-founder": founder["data"]}
-    pods = [Pod(workload(rendered()), f"dnslb-{number}") for number in range(3)]
-    assert [pod.spoken(maps) for pod in pods] == [["-raft-bootstrap"], [], []]
+    bootstrap_map = find_one(render_chart(), "ConfigMap", "dnslb-founder")
+    config_maps = {"dnslb-founder": bootstrap_map["data"]}
+    pods = [Pod(find_workload(render_chart()), f"dnslb-{i}") for i in range(3)]
+    assert [pod.daemon_flags(config_maps) for pod in pods] == [["-raft-bootstrap"], [], []]
     # An upgrade may fix a failed first start, so it must still be there.
-    assert founder["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep"
-    for words in (("--is-upgrade",), ("--set", "raft.founderConfigMap=mine")):
-        names = [o["metadata"]["name"] for o in rendered(*words) if o["kind"] == "ConfigMap"]
+    assert bootstrap_map["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep"
+    for args in (("--is-upgrade",), ("--set", "raft.founderConfigMap=mine")):
+        names = [o["metadata"]["name"] for o in render_chart(*args) if o["kind"] == "ConfigMap"]
         assert names == ["dnslb-config"]
 
 
 def test_service_monitor_and_prometheus_rule_are_rendered() -> None:
     """The alerts as they are, and a job for the installation."""
-    on = "serviceMonitor.enabled=true,prometheusRule.enabled=true"
-    chart = rendered(
-        "--set", f"{on},serviceMonitor.labels.release=p,prometheusRule.labels.release=p"
+    enable_flags = "serviceMonitor.enabled=true,prometheusRule.enabled=true"
+    chart = render_chart(
+        "--set", f"{enable_flags},serviceMonitor.labels.release=p,prometheusRule.labels.release=p"
     )
-    rule, monitor = one(chart, "PrometheusRule"), one(chart, "ServiceMonitor")
-    written = yaml.safe_load((ROOT / "docs/deploy/prometheus/dnslb.rules.yml").read_text())
-    assert rule["spec"] == written
-    assert {found["metadata"]["labels"]["release"] for found in (rule, monitor)} == {"p"}
+    rule, monitor = find_one(chart, "PrometheusRule"), find_one(chart, "ServiceMonitor")
+    shipped_rules = yaml.safe_load((ROOT / "docs/deploy/prometheus/dnslb.rules.yml").read_text())
+    assert rule["spec"] == shipped_rules
+    assert {manifest["metadata"]["labels"]["release"] for manifest in (rule, monitor)} == {"p"}
     (endpoint,) = monitor["spec"]["endpoints"]
     ports = {
-        found["metadata"]["name"]: {port["name"] for port in found["spec"]["ports"]}
-        for found in chart
-        if found["kind"] == "Service"
+        manifest["metadata"]["name"]: {port["name"] for port in manifest["spec"]["ports"]}
+        for manifest in chart
+        if manifest["kind"] == "Service"
         and monitor["spec"]["selector"]["matchLabels"].items()
-        <= found["metadata"]["labels"].items()
+        <= manifest["metadata"]["labels"].items()
     }
     assert [name for name in ports if endpoint["port"] in ports[name]] == ["dnslb-metrics"]
 
 
 def test_a_lock_may_have_dots() -> None:
-    chart = rendered("--set", "election=k8s,k8s.lockName=dnslb.eu-1")
-    assert Pod(workload(chart), "dnslb-a").environ({})["K8S_LOCK_NAME"] == "dnslb.eu-1"
+    chart = render_chart("--set", "election=k8s,k8s.lockName=dnslb.eu-1")
+    assert Pod(find_workload(chart), "dnslb-a").environ({})["K8S_LOCK_NAME"] == "dnslb.eu-1"
 
 
 def test_extra_args_reach_the_daemon() -> None:
     """They pass through the shell script that decides which pod bootstraps."""
-    chart = rendered("--set", "extraArgs={-debug,-owner-id,two words}")
-    flags = Pod(one(chart, "StatefulSet"), "dnslb-0").spoken({"dnslb-founder": {"pod": "dnslb-0"}})
+    chart = render_chart("--set", "extraArgs={-debug,-owner-id,two words}")
+    flags = Pod(find_one(chart, "StatefulSet"), "dnslb-0").daemon_flags(
+        {"dnslb-founder": {"pod": "dnslb-0"}}
+    )
     assert flags == ["-raft-bootstrap", "-debug", "-owner-id", "two words"]
 
 
@@ -280,8 +313,8 @@ def test_extra_args_reach_the_daemon() -> None:
 def test_host_network_keeps_cluster_dns_and_needs_no_spare_node(
     kube: Namespace, election: str
 ) -> None:
-    found = workload(rendered("--set", f"election={election},hostNetwork=true"))
-    response = dry_run(kube, found)
+    manifest = find_workload(render_chart("--set", f"election={election},hostNetwork=true"))
+    response = dry_run(kube, manifest)
     assert response.is_success, response.text
     spec = response.json()["spec"]
     assert spec["template"]["spec"]["hostNetwork"] is True
@@ -291,20 +324,22 @@ def test_host_network_keeps_cluster_dns_and_needs_no_spare_node(
 
 
 def test_replicas_rbac_and_spread_can_be_turned_off(kube: Namespace) -> None:
-    off = ("election=k8s,replicaCount=0,rbac.create=false", "topologySpreadConstraints=[]")
-    chart = rendered("--set", off[0], "--set-json", off[1])
+    overrides = ("election=k8s,replicaCount=0,rbac.create=false", "topologySpreadConstraints=[]")
+    chart = render_chart("--set", overrides[0], "--set-json", overrides[1])
     assert_accepted(kube, chart)
-    assert workload(chart)["spec"]["replicas"] == 0
-    assert "topologySpreadConstraints" not in Pod(workload(chart), "dnslb-a").spec
-    kinds = {found["kind"] for found in chart}
+    assert find_workload(chart)["spec"]["replicas"] == 0
+    assert "topologySpreadConstraints" not in Pod(find_workload(chart), "dnslb-a").spec
+    kinds = {manifest["kind"] for manifest in chart}
     assert kinds & {"Role", "RoleBinding", "ServiceAccount"} == {"ServiceAccount"}
 
 
 def test_values_that_look_like_other_yaml_stay_strings(kube: Namespace) -> None:
     config = "  # indented\nowner-id = 'example'\n"
-    given = ("--set-string", "election=k8s,k8s.lockName=1", "--set-literal", f"config={config}")
-    chart = documents(helm("template", "2026", str(CHART), "--namespace", "53", *given).stdout)
-    assert {found["metadata"]["namespace"] for found in chart} == {"53"}
-    assert one(chart, "ConfigMap")["data"]["dnslb.toml"] == config
+    flags = ("--set-string", "election=k8s,k8s.lockName=1", "--set-literal", f"config={config}")
+    chart = parse_manifests(
+        helm("template", "2026", str(CHART), "--namespace", "53", *flags).stdout
+    )
+    assert {manifest["metadata"]["namespace"] for manifest in chart} == {"53"}
+    assert find_one(chart, "ConfigMap")["data"]["dnslb.toml"] == config
     # The name of a Service must begin with a letter.
-    assert_accepted(kube, (found for found in chart if found["kind"] != "Service"))
+    assert_accepted(kube, (manifest for manifest in chart if manifest["kind"] != "Service"))

@@ -8,45 +8,51 @@ from itertools import product
 import pytest
 import trio
 
-from dnslb.config.tables.kubernetes_source import read_place
+from dnslb.config.tables.kubernetes_source import parse_url
 from dnslb.daemon.endpoints.kubernetes_discovery.watch import SourceWatch
 from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigChoice
-from tests.deploy.manifests import CHART, documents, helm, rendered, workload
+from tests.deploy.manifests import CHART, find_workload, helm, parse_manifests, render_chart
 from tests.system.kubernetes.kube_namespace import Namespace
 from tests.system.kubernetes.kube_objects import (
     GATEWAY_GROUP,
-    RBAC,
+    RBAC_PATH,
     Nodes,
     create_object,
     set_addresses,
 )
 
 RESOURCES = ("services", "ingresses", "gateways")
-GROUPS = {"ingresses": "networking.k8s.io", "httproutes": GATEWAY_GROUP, "gateways": GATEWAY_GROUP}
+API_GROUPS = {
+    "ingresses": "networking.k8s.io",
+    "httproutes": GATEWAY_GROUP,
+    "gateways": GATEWAY_GROUP,
+}
 
 
 def grant(kube: Namespace, values: dict[str, object]) -> None:
     """Create the account and the roles that the chart renders for these ``discovery`` values."""
     flags = ("--namespace", kube.name, "--set-json", f"discovery={json.dumps(values)}")
-    objects = documents(helm("template", "dnslb", str(CHART), *flags).stdout)
-    assert workload(objects)["spec"]["template"]["spec"]["automountServiceAccountToken"] is True
+    objects = parse_manifests(helm("template", "dnslb", str(CHART), *flags).stdout)
+    assert (
+        find_workload(objects)["spec"]["template"]["spec"]["automountServiceAccountToken"] is True
+    )
     kube.create("ServiceAccount", "dnslb")
-    for found in (one for one in objects if "Role" in one["kind"]):
-        assert all(rule["verbs"] == ["list", "watch"] for rule in found.get("rules", ()))
-        scope = "" if found["kind"].startswith("Cluster") else f"/namespaces/{kube.name}"
-        path = f"{RBAC}{scope}/{found['kind'].lower()}s?fieldValidation=Strict"
-        response = kube.admin.post(path, json=found)
+    for manifest in (obj for obj in objects if "Role" in obj["kind"]):
+        assert all(rule["verbs"] == ["list", "watch"] for rule in manifest.get("rules", ()))
+        scope = "" if manifest["kind"].startswith("Cluster") else f"/namespaces/{kube.name}"
+        path = f"{RBAC_PATH}{scope}/{manifest['kind'].lower()}s?fieldValidation=Strict"
+        response = kube.admin.post(path, json=manifest)
         assert response.is_success, response.text
 
 
 def test_rules_of_the_chart_allow_reading_only_the_listed_objects(kube: Namespace) -> None:
-    grant(kube, {"nodes": True, **{one: [f"{kube.name}/front"] for one in RESOURCES}})
+    grant(kube, {"nodes": True, **{resource: [f"{kube.name}/front"] for resource in RESOURCES}})
     kube.wait_allowed({"namespace": "", "resource": "nodes", "verb": "watch"})
     kube.wait_allowed({"resource": "services", "name": "front", "verb": "watch"})
     kubeconfig = kube.server.write_kubeconfig(kube.directory / "pod", kube.token(), kube.name)
 
     def read(url: str) -> SourceWatch:
-        watch = SourceWatch(read_place(url), KubeconfigChoice(kubeconfig))
+        watch = SourceWatch(parse_url(url), KubeconfigChoice(kubeconfig))
         trio.run(watch.read_once)
         return watch
 
@@ -66,39 +72,42 @@ def test_source_of_names_gets_only_the_access_that_it_needs(
     kube: Namespace, resource: str, is_cluster_wide: bool
 ) -> None:
     grant(kube, {resource: ["*" if is_cluster_wide else kube.name]})
-    needed = {(resource, kube.name), *([(resource, "")] if is_cluster_wide else ())}
+    required_access = {(resource, kube.name), *([(resource, "")] if is_cluster_wide else ())}
     if resource == "httproutes":
-        needed |= {("gateways", kube.name), ("gateways", "")}
-    for one, namespace in needed:
-        request = {"group": GROUPS[one], "resource": one, "namespace": namespace}
+        required_access |= {("gateways", kube.name), ("gateways", "")}
+    for plural, namespace in required_access:
+        request = {"group": API_GROUPS[plural], "resource": plural, "namespace": namespace}
         kube.wait_allowed({**request, "verb": "watch"})
-    with kube.server.client(kube.token()) as account:
-        for one, namespace in product(GROUPS, (kube.name, "")):
+    with kube.server.client(kube.token()) as client:
+        for plural, namespace in product(API_GROUPS, (kube.name, "")):
             scope = f"/namespaces/{namespace}" if namespace else ""
             # Authorization comes first, so a missing CRD gives 404 only to an allowed request.
-            status = account.get(f"/apis/{GROUPS[one]}/v1{scope}/{one}").status_code
-            assert status in ((200, 404) if (one, namespace) in needed else (403,)), (one, scope)
+            status = client.get(f"/apis/{API_GROUPS[plural]}/v1{scope}/{plural}").status_code
+            assert status in ((200, 404) if (plural, namespace) in required_access else (403,)), (
+                plural,
+                scope,
+            )
 
 
 def test_ingresses_of_one_namespace_need_no_cluster_role() -> None:
-    objects = rendered("--set", "discovery.ingresses={shop,shop/front}")
+    objects = render_chart("--set", "discovery.ingresses={shop,shop/front}")
     roles = [(o["kind"], o["metadata"].get("namespace")) for o in objects if "Role" in o["kind"]]
     assert roles == [("Role", "shop"), ("RoleBinding", "shop")]
 
 
-@pytest.mark.parametrize("given", ["ingresses={*/front}", "httproutes={a/b}", "gateways={*}"])
-def test_entry_that_matches_no_source_is_refused(given: str) -> None:
-    done = helm("template", "dnslb", str(CHART), "--set", f"discovery.{given}")
-    assert done.returncode != 0
-    assert f"/discovery/{given.partition('=')[0]}" in done.stderr
+@pytest.mark.parametrize("setting", ["ingresses={*/front}", "httproutes={a/b}", "gateways={*}"])
+def test_entry_that_matches_no_source_is_refused(setting: str) -> None:
+    result = helm("template", "dnslb", str(CHART), "--set", f"discovery.{setting}")
+    assert result.returncode != 0
+    assert f"/discovery/{setting.partition('=')[0]}" in result.stderr
 
 
 @pytest.mark.parametrize(
-    ("given", "has_token"),
+    ("setting", "has_token"),
     [("discovery=null", False), ("discovery.nodes=true,rbac.create=false", True)],
 )
-def test_token_without_roles_is_mounted_only_on_request(given: str, has_token: bool) -> None:
-    objects = rendered("--set", given)
-    assert not [found for found in objects if "Role" in found["kind"]]
-    pod = workload(objects)["spec"]["template"]["spec"]
+def test_token_without_roles_is_mounted_only_on_request(setting: str, has_token: bool) -> None:
+    objects = render_chart("--set", setting)
+    assert not [manifest for manifest in objects if "Role" in manifest["kind"]]
+    pod = find_workload(objects)["spec"]["template"]["spec"]
     assert pod["automountServiceAccountToken"] is has_token

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.deploy.manifests import CHART, one, rendered, workload
+from tests.deploy.manifests import CHART, find_one, find_workload, render_chart
 
 GUIDE = (CHART.parent / "README.md").read_text().partition("## Cloudflare and Route 53")[2]
 
 
 def test_secret_is_mounted_where_the_guide_expects_it_and_follows_rotation() -> None:
-    pod = workload(rendered())["spec"]["template"]["spec"]
+    pod = find_workload(render_chart())["spec"]["template"]["spec"]
     (volume,) = (
         v for v in pod["volumes"] if v.get("secret", {}).get("secretName") == "dnslb-provider"
     )
@@ -28,9 +28,9 @@ def test_irsa_values_annotate_the_pods_account_and_need_no_secret(
     election: str, tmp_path: Path
 ) -> None:
     (values := tmp_path / "values.yaml").write_text(re.findall("(?s)```yaml\n(.*?)```", GUIDE)[0])
-    objects = rendered("--values", str(values), "--set", f"election={election}")
-    account = one(objects, "ServiceAccount")["metadata"]
-    pod = workload(objects)["spec"]["template"]["spec"]
+    objects = render_chart("--values", str(values), "--set", f"election={election}")
+    account = find_one(objects, "ServiceAccount")["metadata"]
+    pod = find_workload(objects)["spec"]["template"]["spec"]
     assert "eks.amazonaws.com/role-arn" in account["annotations"]
     assert f"system:serviceaccount:dns:{account['name']}`" in GUIDE
     assert pod["serviceAccountName"] == account["name"]

@@ -12,9 +12,9 @@ import pytest
 from tests.deploy.manifests import CHART, Pod
 from tests.system.kubernetes.kube_namespace import Namespace
 
-RELEASED = Path(__file__).with_name("charts")
+RELEASED_CHARTS = Path(__file__).with_name("charts")
 """The charts of earlier releases, made by `helm package`."""
-WORKLOADS = {"raft": "StatefulSet", "k8s": "Deployment"}
+WORKLOAD_KINDS = {"raft": "StatefulSet", "k8s": "Deployment"}
 
 
 @pytest.fixture(autouse=True)
@@ -27,22 +27,22 @@ def _prerequisites(kube: Namespace) -> None:
 
 def deploy(kube: Namespace, *arguments: str, chart: Path = CHART) -> str:
     """Install or upgrade the release "dnslb", and return what Helm printed."""
-    done = kube.run("helm", "upgrade", "--install", "dnslb", str(chart), *arguments)
-    assert done.returncode == 0, done.stderr
-    assert "PodSecurity" not in done.stderr
-    return done.stdout
+    result = kube.run("helm", "upgrade", "--install", "dnslb", str(chart), *arguments)
+    assert result.returncode == 0, result.stderr
+    assert "PodSecurity" not in result.stderr
+    return result.stdout
 
 
 def refusal(kube: Namespace, *arguments: str) -> str:
-    done = kube.run("helm", "upgrade", "--install", "dnslb", str(CHART), *arguments)
-    assert done.returncode != 0
-    return done.stderr
+    result = kube.run("helm", "upgrade", "--install", "dnslb", str(CHART), *arguments)
+    assert result.returncode != 0
+    return result.stderr
 
 
 def parent_chart(directory: Path, *dependencies: dict[str, str]) -> Path:
     shutil.copytree(CHART, directory / "charts/dnslb")
-    listed = [{"name": "dnslb", "version": "*", **dependency} for dependency in dependencies]
-    chart = {"apiVersion": "v2", "name": "platform", "version": "1.0.0", "dependencies": listed}
+    entries = [{"name": "dnslb", "version": "*", **dependency} for dependency in dependencies]
+    chart = {"apiVersion": "v2", "name": "platform", "version": "1.0.0", "dependencies": entries}
     (directory / "Chart.yaml").write_text(json.dumps(chart))
     return directory
 
@@ -55,28 +55,33 @@ def create_volume(kube: Namespace, pod: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("election", "reuse"), [("raft", "--reset-then-reuse-values"), ("k8s", "--reuse-values")]
+    ("election", "reuse_flag"), [("raft", "--reset-then-reuse-values"), ("k8s", "--reuse-values")]
 )
 @pytest.mark.parametrize("release", [pytest.param("0.3.0", marks=pytest.mark.long), "0.4.0"])
 def test_upgrade_from_the_previous_chart_keeps_the_workload(
-    kube: Namespace, election: str, reuse: str, release: str
+    kube: Namespace, election: str, reuse_flag: str, release: str
 ) -> None:
     """With --reuse-values, the defaults of values that were added since are not set."""
     values = f"election={election},replicas=5,nameOverride=dns,commonLabels.team=a,image.tag=t"
-    deploy(kube, "--set", values, chart=RELEASED / f"dnslb-{release}.tgz")
-    before = kube.get(WORKLOADS[election], "dnslb")
-    deploy(kube, reuse)
-    after = kube.get(WORKLOADS[election], "dnslb")
-    assert (after["metadata"]["uid"], after["spec"]) == (before["metadata"]["uid"], before["spec"])
+    deploy(kube, "--set", values, chart=RELEASED_CHARTS / f"dnslb-{release}.tgz")
+    old_workload = kube.get(WORKLOAD_KINDS[election], "dnslb")
+    deploy(kube, reuse_flag)
+    new_workload = kube.get(WORKLOAD_KINDS[election], "dnslb")
+    assert (new_workload["metadata"]["uid"], new_workload["spec"]) == (
+        old_workload["metadata"]["uid"],
+        old_workload["spec"],
+    )
     assert (kube.get("Role", "dnslb") is not None) == (election == "k8s")
 
 
 def test_upgrade_keeps_a_variable_that_the_previous_chart_rendered_twice(kube: Namespace) -> None:
     """Only client-side apply accepted that; it is what Helm 3 always uses."""
     has_flag = "--server-side" in kube.run("helm", "upgrade", "--help").stdout
-    given = ("--set-json", 'extraEnv=[{"name": "LISTEN", "value": "::"}]')
-    deploy(kube, *given, *["--server-side=false"] * has_flag, chart=RELEASED / "dnslb-0.3.0.tgz")
-    deploy(kube, *given)
+    flags = ("--set-json", 'extraEnv=[{"name": "LISTEN", "value": "::"}]')
+    deploy(
+        kube, *flags, *["--server-side=false"] * has_flag, chart=RELEASED_CHARTS / "dnslb-0.3.0.tgz"
+    )
+    deploy(kube, *flags)
     assert Pod(kube.get("StatefulSet", "dnslb"), "dnslb-0").environ({})["LISTEN"] == "::"
 
 
@@ -92,13 +97,13 @@ def test_chart_version_with_build_metadata_installs(kube: Namespace, tmp_path: P
 
 
 def test_extra_env_replaces_the_charts_variables(kube: Namespace) -> None:
-    extra = [
+    extra_env = [
         {"name": "ANY", "value": "::"},
         {"name": "LISTEN", "value": "$(ANY)"},
         {"name": "RAFT_LISTEN", "value": "[::]:3648"},
         {"name": "POD_NAME", "valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}},
     ]
-    deploy(kube, "--set-json", f"extraEnv={json.dumps(extra)}")
+    deploy(kube, "--set-json", f"extraEnv={json.dumps(extra_env)}")
     pod = Pod(kube.get("StatefulSet", "dnslb"), "dnslb-0")
     environ = pod.environ({})
     names = [variable["name"] for variable in pod.container["env"]]
@@ -122,13 +127,15 @@ def test_aliases_with_components_select_only_their_own_pods(
     parent = parent_chart(tmp_path, {"alias": "internalZones"}, {"alias": "public"})
     deploy(kube, "--set", "internalZones.component=a,public.component=b", chart=parent)
     names = ("dnslb-internalzones", "dnslb-public")
-    pods = {n: kube.get("StatefulSet", n)["spec"]["template"]["metadata"]["labels"] for n in names}
+    pod_labels = {
+        n: kube.get("StatefulSet", n)["spec"]["template"]["metadata"]["labels"] for n in names
+    }
     for name in names:
         for selector in (
             kube.get("PodDisruptionBudget", name)["spec"]["selector"]["matchLabels"],
             kube.get("Service", f"{name}-metrics")["spec"]["selector"],
         ):
-            assert [n for n in names if selector.items() <= pods[n].items()] == [name]
+            assert [n for n in names if selector.items() <= pod_labels[n].items()] == [name]
 
 
 def test_scaling_up_from_zero_bootstraps_only_without_volumes(kube: Namespace) -> None:
@@ -157,9 +164,9 @@ def test_installation_without_a_secret_is_refused(kube: Namespace, secret: str) 
 
 
 def test_bootstrap_configmap_created_by_hand_is_left_unchanged(kube: Namespace) -> None:
-    created = kube.create("ConfigMap", "dnslb-founder", data={"pod": "dnslb-1"})
+    config_map = kube.create("ConfigMap", "dnslb-founder", data={"pod": "dnslb-1"})
     deploy(kube)
-    assert kube.get("ConfigMap", "dnslb-founder") == created
+    assert kube.get("ConfigMap", "dnslb-founder") == config_map
 
 
 def test_upgrade_refuses_another_volume_size(kube: Namespace) -> None:

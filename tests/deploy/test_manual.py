@@ -14,7 +14,7 @@ from tests.tidy import ROOT
 
 
 @pytest.mark.parametrize(
-    ("packages", "manual"),
+    ("packages_dir", "manual_dir"),
     [
         ("source", "source/docs"),
         ("venv/lib/python3.11/site-packages", "venv/share/doc/dnslb/docs"),
@@ -22,15 +22,15 @@ from tests.tidy import ROOT
     ],
 )
 def test_help_shows_the_manual_of_its_own_installation(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, packages: str, manual: str
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, packages_dir: str, manual_dir: str
 ) -> None:
-    module = tmp_path / packages / Path(help_lookup.__file__).relative_to(ROOT)
+    module = tmp_path / packages_dir / Path(help_lookup.__file__).relative_to(ROOT)
     monkeypatch.setattr(help_lookup, "__file__", str(module))
     assert help_lookup.overview().endswith(": not installed")
-    for directory in (tmp_path / "share/doc/dnslb/docs", tmp_path / manual):
+    for directory in (tmp_path / "share/doc/dnslb/docs", tmp_path / manual_dir):
         directory.parent.mkdir(parents=True)
         directory.symlink_to(ROOT / "docs")
-    assert help_lookup.overview().endswith(f": {tmp_path / manual}")
+    assert help_lookup.overview().endswith(f": {tmp_path / manual_dir}")
 
 
 @pytest.mark.long  # pip downloads the build backend

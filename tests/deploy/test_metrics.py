@@ -22,16 +22,16 @@ from tests.programs import require_program
 from tests.system.harness import DaemonHarness
 from tests.tidy import ROOT
 
-PROMETHEUS = ROOT / "docs/deploy/prometheus"
-RULES = PROMETHEUS / "dnslb.rules.yml"
-UNIT_TESTS = PROMETHEUS / "dnslb.rules.test.yml"
+PROMETHEUS_DIR = ROOT / "docs/deploy/prometheus"
+RULES_FILE = PROMETHEUS_DIR / "dnslb.rules.yml"
+UNIT_TESTS = PROMETHEUS_DIR / "dnslb.rules.test.yml"
 DASHBOARD = ROOT / "docs/deploy/grafana/dnslb.json"
-REFERENCE = ROOT / "docs/reference/metrics.md"
+REFERENCE_PAGE = ROOT / "docs/reference/metrics.md"
 # What Prometheus and the exposition format add by themselves.
 TARGET_LABELS = frozenset({"job", "instance"})
 SUFFIX_LABELS = {"_bucket": {"le"}, "_sum": set[str](), "_count": set[str]()}
 _INCIDENT_LABELS = {"incident", "scope", "severity", "kind", "title", "subject", "cause"}
-OTHERS = {
+EXTERNAL_METRICS = {
     "up": set[str](),
     "ALERTS": {"alertname"},
     "instance:dnslb_incident:reported": _INCIDENT_LABELS,
@@ -40,28 +40,30 @@ OTHERS = {
 }
 """The labels of the series that Prometheus and the recording rules create."""
 # These exist only with their subject: a cluster, a lag, a failure, no server to query.
-CONDITIONAL = frozenset({"dnslb_term"})
+CONDITIONAL_METRICS = frozenset({"dnslb_term"})
 
 Query = tuple[str, str]
 _STRING = re.compile(r'"(?:[^"\\]|\\.)*"')
 _SELECTOR = re.compile(r"\b([a-z_][a-z0-9_:]*|ALERTS)\b\s*(\{[^}]*\})?(?!\s*\()")
 _GROUPING = re.compile(r"\b(?:by|on|without|ignoring)\s*\(([^)]*)\)")
 _LABEL_ARGUMENTS = re.compile(r',\s*"(\w+)"(, "[^"]*"){3}\)')  # of label_replace and label_join
-_WORDS = frozenset({"and", "or", "unless", "bool", "offset"})
+_PROMQL_KEYWORDS = frozenset({"and", "or", "unless", "bool", "offset"})
 
 
 def all_rules() -> list[dict[str, Any]]:
-    (group,) = yaml.safe_load(RULES.read_text())["groups"]
+    (group,) = yaml.safe_load(RULES_FILE.read_text())["groups"]
     return list(group["rules"])
 
 
-def rules() -> list[dict[str, Any]]:
+def alerting_rules() -> list[dict[str, Any]]:
     """Return the alerting rules."""
     return [rule for rule in all_rules() if "alert" in rule]
 
 
 def panels() -> list[dict[str, Any]]:
-    return [one for one in json.loads(DASHBOARD.read_text())["panels"] if one["type"] != "row"]
+    return [
+        panel for panel in json.loads(DASHBOARD.read_text())["panels"] if panel["type"] != "row"
+    ]
 
 
 def queries() -> Iterator[Query]:
@@ -72,64 +74,71 @@ def queries() -> Iterator[Query]:
             yield panel["title"], target["expr"]
     for variable in json.loads(DASHBOARD.read_text())["templating"]["list"]:
         if variable["type"] == "query":
-            found = re.fullmatch(r"label_values\((.*), (\w+)\)", variable["query"]["query"])
-            assert found is not None
-            inner, label = found.groups()
-            yield variable["name"], f"max by ({label}) ({inner})"
+            match = re.fullmatch(r"label_values\((.*), (\w+)\)", variable["query"]["query"])
+            assert match is not None
+            inner_expr, label = match.groups()
+            yield variable["name"], f"max by ({label}) ({inner_expr})"
 
 
-def known() -> dict[str, set[str]]:
+def documented_metrics() -> dict[str, set[str]]:
     """Return each metric's labels from the reference, whose table matches the program's."""
-    found: dict[str, set[str]] = {}
-    for line in REFERENCE.read_text().splitlines():
+    labels_by_metric: dict[str, set[str]] = {}
+    for line in REFERENCE_PAGE.read_text().splitlines():
         cells = [cell.strip() for cell in line.strip("|").split("|")]
         if len(cells) == 4 and cells[0].startswith("`"):
             labels = {label.strip(" `") for label in cells[2].split(",")} - {""}
             name = cells[0].strip("`")
             if cells[1] == "histogram":
-                for suffix, more in SUFFIX_LABELS.items():
-                    found[name + suffix] = labels | more
+                for suffix, extra_labels in SUFFIX_LABELS.items():
+                    labels_by_metric[name + suffix] = labels | extra_labels
             else:
-                found[name] = labels
-    return found
+                labels_by_metric[name] = labels
+    return labels_by_metric
 
 
-def used(expr: str) -> tuple[dict[str, set[str]], set[str]]:
+def referenced_names(expr: str) -> tuple[dict[str, set[str]], set[str]]:
     """Return an expression's metrics with their selector labels, and its grouping and matching
     labels.
     """
-    created = {label for label, _ in _LABEL_ARGUMENTS.findall(expr)}
+    created_labels = {label for label, _ in _LABEL_ARGUMENTS.findall(expr)}
     expr = _LABEL_ARGUMENTS.sub(")", expr)
-    grouped = {one.strip() for found in _GROUPING.findall(expr) for one in found.split(",")}
-    rest = re.sub(r"\[[^\]]*\]", "", _GROUPING.sub(" ", expr))
+    grouping_labels = {
+        label.strip() for clause in _GROUPING.findall(expr) for label in clause.split(",")
+    }
+    stripped_expr = re.sub(r"\[[^\]]*\]", "", _GROUPING.sub(" ", expr))
     metrics: dict[str, set[str]] = {}
-    for name, braces in _SELECTOR.findall(rest):
-        if name in _WORDS or re.search(rf"\b{name}\s*\(", rest):
+    for name, selector in _SELECTOR.findall(stripped_expr):
+        if name in _PROMQL_KEYWORDS or re.search(rf"\b{name}\s*\(", stripped_expr):
             continue
-        bare = _STRING.sub("", braces.strip("{}"))
-        labels = {part.strip(" =~!") for part in bare.split(",")} - {""}
+        matchers = _STRING.sub("", selector.strip("{}"))
+        labels = {part.strip(" =~!") for part in matchers.split(",")} - {""}
         metrics.setdefault(name, set()).update(labels)
-    return metrics, grouped - created - {""}
+    return metrics, grouping_labels - created_labels - {""}
 
 
-def unknown(expr: str) -> set[str]:
+def undefined_names(expr: str) -> set[str]:
     """Return the metrics and labels in an expression that do not exist."""
-    table, (metrics, grouped) = known() | OTHERS, used(expr)
+    table, (metrics, grouping_labels) = (
+        documented_metrics() | EXTERNAL_METRICS,
+        referenced_names(expr),
+    )
     unknown_names = metrics.keys() - table.keys()
-    have = set(TARGET_LABELS)
+    available_labels = set(TARGET_LABELS)
     for name, labels in metrics.items():
-        own = table.get(name, set()) | TARGET_LABELS
-        have |= own
-        unknown_names |= {f"{name}{{{label}}}" for label in labels - own}
-    return unknown_names | {f"by {label}" for label in grouped - have}
+        metric_labels = table.get(name, set()) | TARGET_LABELS
+        available_labels |= metric_labels
+        unknown_names |= {f"{name}{{{label}}}" for label in labels - metric_labels}
+    return unknown_names | {f"by {label}" for label in grouping_labels - available_labels}
 
 
 def test_only_metrics_and_labels_that_exist_are_used() -> None:
-    assert {(where, expr): wrong for where, expr in queries() if (wrong := unknown(expr))} == {}
+    assert {
+        (source, expr): names for source, expr in queries() if (names := undefined_names(expr))
+    } == {}
 
 
 @pytest.mark.parametrize(
-    ("expr", "wrong"),
+    ("expr", "expected"),
     [
         ("max(dnslb_attentions) > 0", {"dnslb_attentions"}),
         ('dnslb_attention{colour="red"}', {"dnslb_attention{colour}"}),
@@ -137,8 +146,8 @@ def test_only_metrics_and_labels_that_exist_are_used() -> None:
         ("rate(dnslb_decision_to_applied_seconds[5m])", {"dnslb_decision_to_applied_seconds"}),
     ],
 )
-def test_unknown_metrics_and_labels_are_detected(expr: str, wrong: set[str]) -> None:
-    assert unknown(expr) == wrong
+def test_unknown_metrics_and_labels_are_detected(expr: str, expected: set[str]) -> None:
+    assert undefined_names(expr) == expected
 
 
 def test_running_daemon_exports_the_documented_metrics(tmp_path: Path) -> None:
@@ -148,85 +157,87 @@ def test_running_daemon_exports_the_documented_metrics(tmp_path: Path) -> None:
         port = instance.json("status")["port"]
         with urllib.request.urlopen(
             f"http://127.0.0.1:{port}/metrics", timeout=WAIT_TIMEOUT_S
-        ) as answer:
-            text = answer.read().decode()
+        ) as response:
+            text = response.read().decode()
     finally:
         instance.close()
-    told = {line.split()[2] for line in text.splitlines() if line.startswith("# TYPE ")}
-    named = {name for _, expr in queries() for name in used(expr)[0]} - OTHERS.keys()
-    bare = {re.sub("_(bucket|sum|count)$", "", name) for name in named}
-    assert bare - told <= CONDITIONAL
-    assert len(bare) > 40
+    exported_names = {line.split()[2] for line in text.splitlines() if line.startswith("# TYPE ")}
+    queried_names = {
+        name for _, expr in queries() for name in referenced_names(expr)[0]
+    } - EXTERNAL_METRICS.keys()
+    base_names = {re.sub("_(bucket|sum|count)$", "", name) for name in queried_names}
+    assert base_names - exported_names <= CONDITIONAL_METRICS
+    assert len(base_names) > 40
 
 
 def test_every_alert_runbook_names_a_dnslbctl_command() -> None:
-    verbs = {verb.name for verb in COMMANDS}
-    for rule in rules():
+    command_names = {command.name for command in COMMANDS}
+    for rule in alerting_rules():
         assert rule["labels"]["severity"] in {"critical", "warning"}
         assert set(rule["annotations"]) == {"summary", "description", "runbook", "manual"}
-        pressed = re.findall(r"dnslbctl ([a-z-]+)", rule["annotations"]["runbook"])
-        assert pressed, rule["alert"]
-        assert set(pressed) <= verbs, rule["alert"]
+        runbook_commands = re.findall(r"dnslbctl ([a-z-]+)", rule["annotations"]["runbook"])
+        assert runbook_commands, rule["alert"]
+        assert set(runbook_commands) <= command_names, rule["alert"]
 
 
 def test_every_panel_has_a_description_and_none_overlap() -> None:
-    taken: set[tuple[int, int]] = set()
+    occupied_cells: set[tuple[int, int]] = set()
     for panel in panels():
         assert panel["description"].endswith("."), panel["title"]
-        at = panel["gridPos"]
+        position = panel["gridPos"]
         cells = {
             (x, y)
-            for x in range(at["x"], at["x"] + at["w"])
-            for y in range(at["y"], at["y"] + at["h"])
+            for x in range(position["x"], position["x"] + position["w"])
+            for y in range(position["y"], position["y"] + position["h"])
         }
-        assert not cells & taken, panel["title"]
+        assert not cells & occupied_cells, panel["title"]
         assert max(x for x, _ in cells) < 24
-        taken |= cells
+        occupied_cells |= cells
 
 
 # ------------------------------------------------------------------------------------ promtool
 
 
-def promtool(*words: str) -> tuple[int, str]:
+def promtool(*args: str) -> tuple[int, str]:
     require_program("promtool")
     # Short runs: collecting garbage in parallel takes a third of their time.
     environ = {**os.environ, "GOGC": "off", "GOMAXPROCS": "1"}
-    done = subprocess.run(
-        ["promtool", *words], capture_output=True, text=True, check=False, env=environ
+    result = subprocess.run(
+        ["promtool", *args], capture_output=True, text=True, check=False, env=environ
     )
-    return done.returncode, done.stdout + done.stderr
+    return result.returncode, result.stdout + result.stderr
 
 
 def test_promtool_accepts_the_rules() -> None:
-    code, text = promtool("check", "rules", "--lint=all", "--lint-fatal", str(RULES))
+    code, text = promtool("check", "rules", "--lint=all", "--lint-fatal", str(RULES_FILE))
     assert (code, f"SUCCESS: {len(all_rules())} rules found" in text) == (0, True), text
 
 
 def test_promtool_accepts_the_scrape_configurations_of_the_guides(tmp_path: Path) -> None:
-    shutil.copy(RULES, tmp_path)
+    shutil.copy(RULES_FILE, tmp_path)
     pages = ("docs/install/README.md", "docs/deploy/kubernetes/README.md")
     text = "".join((ROOT / page).read_text() for page in pages)
     blocks = re.findall(r"```yaml\n((?:[^`]*\n)?scrape_configs:\n[^`]*)```", text)
     assert len(blocks) == 2
     # Debian's promtool is built without the discovery of Kubernetes: the rest is looked at.
-    sd = re.compile(r"kubernetes_sd_configs:\n +- \{role: endpoints.*\}\n")
+    discovery_pattern = re.compile(r"kubernetes_sd_configs:\n +- \{role: endpoints.*\}\n")
     for block in blocks:
-        static = sd.sub("static_configs: [{targets: [a]}]\n", block)
-        (tmp_path / "prometheus.yml").write_text(static)
-        code, said = promtool("check", "config", str(tmp_path / "prometheus.yml"))
-        assert (code, f"{len(all_rules())} rules found" in said) == (0, True), said
+        static_config = discovery_pattern.sub("static_configs: [{targets: [a]}]\n", block)
+        (tmp_path / "prometheus.yml").write_text(static_config)
+        code, output = promtool("check", "config", str(tmp_path / "prometheus.yml"))
+        assert (code, f"{len(all_rules())} rules found" in output) == (0, True), output
 
 
 def test_alert_rules_pass_their_promtool_unit_tests(tmp_path: Path) -> None:
     code, text = promtool("test", "rules", str(UNIT_TESTS))
     assert code == 0, text
-    for rule in rules():
+    for rule in alerting_rules():
         assert re.search(rf"\b{rule['alert']}\b", UNIT_TESTS.read_text()), rule["alert"]
     # Expected is the whole set, so one that fires too early is found as well.
     tests = yaml.safe_load(UNIT_TESTS.read_text())
-    tests["tests"] = [one for one in tests["tests"] if one["name"] == "nothing is scraped"]
+    tests["tests"] = [test for test in tests["tests"] if test["name"] == "nothing is scraped"]
     (tmp_path / UNIT_TESTS.name).write_text(yaml.safe_dump(tests))
-    (tmp_path / RULES.name).write_text(RULES.read_text().replace("for: 2m", "for: 1m"))
+    (tmp_path / RULES_FILE.name).write_text(RULES_FILE.read_text().replace("for: 2m", "for: 1m"))
     code, text = promtool("test", "rules", str(tmp_path / UNIT_TESTS.name))
     assert (code, "DnslbGone" in text) == (1, True)
 
@@ -234,17 +245,19 @@ def test_alert_rules_pass_their_promtool_unit_tests(tmp_path: Path) -> None:
 def test_promtool_accepts_the_dashboard_queries(tmp_path: Path) -> None:
     """They are checked as recording rules, with values for Grafana's variables."""
     exprs = [target["expr"] for panel in panels() for target in panel["targets"]]
-    exprs = [re.sub(r"\$(job|lb)\b", "x", one.replace("$__rate_interval", "5m")) for one in exprs]
-    recorded = [{"record": f"r:{i}", "expr": expr} for i, expr in enumerate(exprs)]
+    exprs = [re.sub(r"\$(job|lb)\b", "x", expr.replace("$__rate_interval", "5m")) for expr in exprs]
+    recording_rules = [{"record": f"r:{i}", "expr": expr} for i, expr in enumerate(exprs)]
     path = tmp_path / "dashboard.yml"
-    path.write_text(yaml.safe_dump({"groups": [{"name": "dashboard", "rules": recorded}]}))
+    path.write_text(yaml.safe_dump({"groups": [{"name": "dashboard", "rules": recording_rules}]}))
     code, text = promtool("check", "rules", str(path))
     assert code == 0, text
 
 
 def test_every_rule_links_to_a_section_of_the_manual() -> None:
-    for rule in rules():
+    for rule in alerting_rules():
         link = rule["annotations"]["manual"].replace("{{ $labels.kind }}", Kind.OUTAGE)
         page, _, anchor = link.partition("#")
         headings = re.findall(r"^#+ (.*)", (ROOT / page).read_text(), re.MULTILINE)
-        assert not anchor or anchor in [one.lower().replace(" ", "-") for one in headings], link
+        assert not anchor or anchor in [
+            heading.lower().replace(" ", "-") for heading in headings
+        ], link

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.deploy.conftest import Boot
-from tests.deploy.guides import section
-from tests.deploy.hosts import wait
+from tests.deploy.conftest import HostFactory
+from tests.deploy.guides import section_commands
+from tests.deploy.hosts import wait_for
 from tests.deploy.systemd_host import GUIDE, write_certificates
 from tests.deploy.unitfile import DIRECTORY, Unit
 from tests.programs import require_program
@@ -20,7 +20,7 @@ UNITS = ("dnslb.service", "dnslb-agent.service")
 DROP_INS = sorted(path.name for path in (DIRECTORY / "dnslb.service.d").iterdir())
 TARGETS = ("sysinit", "basic", "shutdown", "network-online", "time-sync", "multi-user")
 # Its own /healthz serves as the healthy endpoint.
-PREPARE = """
+SETUP_SCRIPT = """
 cd docs/deploy/systemd
 rm /etc/systemd/system/dnslb.service.d/*
 install -m 644 -t /etc/systemd/system/dnslb.service.d \\
@@ -58,10 +58,10 @@ systemd-run systemd-socket-activate -l 127.0.0.1:2222 --inetd -a sh -c 'echo SSH
 def root(tmp_path: Path) -> Path:
     """A root with the units, what they start, and the targets that they name."""
     require_program("systemd-analyze")
-    units = tmp_path / "etc/systemd/system"
-    shutil.copytree(DIRECTORY, units)
+    unit_dir = tmp_path / "etc/systemd/system"
+    shutil.copytree(DIRECTORY, unit_dir)
     for target in TARGETS:
-        (units / f"{target}.target").write_text("[Unit]\nDescription=as at home\n")
+        (unit_dir / f"{target}.target").write_text("[Unit]\nDescription=as at home\n")
     for program in ("opt/dnslb/bin/dnslb", "opt/dnslb/bin/dnslbctl"):
         (tmp_path / program).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / program).write_text("#!/bin/sh\n")
@@ -69,11 +69,11 @@ def root(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def analyze(root: Path, *words: str) -> tuple[int, str]:
-    done = subprocess.run(
-        ["systemd-analyze", *words, f"--root={root}"], capture_output=True, text=True, check=False
+def analyze(root: Path, *args: str) -> tuple[int, str]:
+    result = subprocess.run(
+        ["systemd-analyze", *args, f"--root={root}"], capture_output=True, text=True, check=False
     )
-    return done.returncode, done.stdout + done.stderr
+    return result.returncode, result.stdout + result.stderr
 
 
 @pytest.mark.parametrize("unit", UNITS)
@@ -81,9 +81,11 @@ def test_systemd_finds_nothing_wrong(root: Path, unit: str) -> None:
     assert analyze(root, "verify", "--man=no", unit) == (0, "")
 
 
-@pytest.mark.parametrize("mistake", ["Restrat=no", "ExecStartPre=/no/such/program", "User=+"])
-def test_systemd_verify_detects_a_broken_drop_in(root: Path, mistake: str) -> None:
-    (root / "etc/systemd/system/dnslb.service.d/wrong.conf").write_text(f"[Service]\n{mistake}\n")
+@pytest.mark.parametrize("bad_setting", ["Restrat=no", "ExecStartPre=/no/such/program", "User=+"])
+def test_systemd_verify_detects_a_broken_drop_in(root: Path, bad_setting: str) -> None:
+    (root / "etc/systemd/system/dnslb.service.d/wrong.conf").write_text(
+        f"[Service]\n{bad_setting}\n"
+    )
     assert analyze(root, "verify", "--man=no", "dnslb.service") != (0, "")
 
 
@@ -91,12 +93,12 @@ def test_systemd_verify_detects_a_broken_drop_in(root: Path, mistake: str) -> No
 def test_unit_exposure_score_does_not_exceed_the_documented_one(root: Path, unit: str) -> None:
     """A later systemd may score differently, but not by much."""
     code, text = analyze(root, "security", "--offline=true", "--threshold=20", unit)
-    found = re.search(rf"exposure level for {unit}: ([\d.]+) OK", text)
-    assert found, text
-    told = re.search(rf"`{unit}`\s(\d\.\d)", GUIDE.read_text())
-    assert told
-    print(f"{unit}: exposure {found[1]}, documented {told[1]}")
-    assert (code, float(found[1]) <= float(told[1]) + 0.3) == (0, True)
+    score_match = re.search(rf"exposure level for {unit}: ([\d.]+) OK", text)
+    assert score_match, text
+    documented_match = re.search(rf"`{unit}`\s(\d\.\d)", GUIDE.read_text())
+    assert documented_match
+    print(f"{unit}: exposure {score_match[1]}, documented {documented_match[1]}")
+    assert (code, float(score_match[1]) <= float(documented_match[1]) + 0.3) == (0, True)
 
 
 def test_sysusers_file_creates_the_dnslb_user(root: Path) -> None:
@@ -114,10 +116,10 @@ def test_sysusers_file_creates_the_dnslb_user(root: Path) -> None:
 def test_units_have_the_expected_type_timeouts_and_restart_policy() -> None:
     for name in UNITS:
         unit = Unit.read(name)
-        assert unit.one("Type") == "notify"
-        assert 5 < int(unit.one("TimeoutStopSec")) <= 15
-        assert int(unit.one("WatchdogSec")) >= 10
-        assert unit.one("Restart") == "on-failure"
+        assert unit.single_value("Type") == "notify"
+        assert 5 < int(unit.single_value("TimeoutStopSec")) <= 15
+        assert int(unit.single_value("WatchdogSec")) >= 10
+        assert unit.single_value("Restart") == "on-failure"
 
 
 def test_every_drop_in_names_flags_and_credentials_that_exist() -> None:
@@ -129,34 +131,36 @@ def test_every_drop_in_names_flags_and_credentials_that_exist() -> None:
     unit = Unit.read("dnslb.service", *DROP_INS)
     assert unit.environ.keys() <= variables
     for name, value in unit.environ.items():
-        if unit.credentials in value:
-            assert value.partition(unit.credentials + "/")[2] in unit.loaded, name
+        if unit.credentials_dir in value:
+            assert value.partition(unit.credentials_dir + "/")[2] in unit.credential_files, name
 
 
 # ---------------------------------------------------------------------------- in a real systemd
 
 
-def test_systemd_guide_runs_zone_files_and_an_agent_on_one_host(boot: Boot, tmp_path: Path) -> None:
+def test_systemd_guide_runs_zone_files_and_an_agent_on_one_host(
+    boot: HostFactory, tmp_path: Path
+) -> None:
     host = boot({"fra-1": "127.0.0.1"})["fra-1"]
-    (install,) = section(str(GUIDE), "1. Install")
-    host.run(install)
-    host.run(PREPARE)
+    (install_script,) = section_commands(str(GUIDE), "1. Install")
+    host.run(install_script)
+    host.run(SETUP_SCRIPT)
     write_certificates(host, tmp_path / "pki")
     host.run("systemctl daemon-reload && systemctl start dnslb dnslb-agent")
     zone = host.files / "var/lib/bind/dnslb/example.org.zone"
-    wait(lambda: "192.0.2.1" in zone.read_text())
+    wait_for(lambda: "192.0.2.1" in zone.read_text())
     # The agent can write its state directory from within the sandbox.
-    wait(lambda: "2222" in host.run("cat /var/lib/dnslb-agent/spoken-protocols.json || true"))
+    wait_for(lambda: "2222" in host.run("cat /var/lib/dnslb-agent/spoken-protocols.json || true"))
 
     host.run("usermod -aG dnslb kim")
     host.run("setpriv --reuid=kim --regid=kim --init-groups dnslbctl status")
-    nobody = "setpriv --reuid=65534 --regid=65534 --clear-groups"
-    assert "exit code 3" in host.run(f"{nobody} dnslbctl status || echo exit code $?")
+    run_as_nobody = "setpriv --reuid=65534 --regid=65534 --clear-groups"
+    assert "exit code 3" in host.run(f"{run_as_nobody} dnslbctl status || echo exit code $?")
 
     host.run("systemctl reload dnslb")
     host.run("sed -i '1i typo = 1' /etc/dnslb/dnslb.toml")
     assert "exit code 1" in host.run("systemctl reload dnslb || echo exit code $?")
-    wait(lambda: "typo" in host.run("journalctl -u dnslb -p warning"))
+    wait_for(lambda: "typo" in host.run("journalctl -u dnslb -p warning"))
     # This is how the watchdog ends a hang; the journal then shows where.
     host.run("systemctl kill -s ABRT dnslb-agent")
-    wait(lambda: "most recent call first" in host.run("journalctl -u dnslb-agent"))
+    wait_for(lambda: "most recent call first" in host.run("journalctl -u dnslb-agent"))

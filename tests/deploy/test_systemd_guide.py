@@ -14,19 +14,19 @@ from pathlib import Path
 
 import pytest
 
-from tests.deploy.cluster_network import GUIDE, MEMBERS, NAME_SERVER, WEB, network, web
-from tests.deploy.conftest import Boot
-from tests.deploy.guides import Reply, Shell, are_voters, section
-from tests.deploy.hosts import Host, blocks_of, wait
+from tests.deploy.cluster_network import GUIDE, MEMBERS, NAME_SERVER, WEB_IPS, network, web
+from tests.deploy.conftest import HostFactory
+from tests.deploy.guides import Reply, Shell, are_voters, section_commands
+from tests.deploy.hosts import Host, blocks_of, wait_for
 from tests.deploy.virtual_network import Switch
 from tests.system.harness import Endpoint
 from tests.system.provider_setups import ZONE, BindSetup, StartNamed, named
 
 __all__ = ["named", "network", "web"]
 
-UPGRADE = "docs/operations/upgrading.md"
-RECOVERY = "docs/operations/disaster-recovery.md"
-BESIDE = {"ams-1": "fra-3"}
+UPGRADE_GUIDE = "docs/operations/upgrading.md"
+RECOVERY_GUIDE = "docs/operations/disaster-recovery.md"
+HOST_ALIASES = {"ams-1": "fra-3"}
 """Other hosts of the guide → the member on which their commands run here."""
 
 
@@ -39,10 +39,12 @@ def succeeds(host: Host, script: str) -> bool:
     return True
 
 
-class Guided:
+class GuideDeployment:
     """The guide's hosts, and the operator's machine."""
 
-    def __init__(self, boot: Boot, network: Switch, dns_setup: BindSetup, directory: Path) -> None:
+    def __init__(
+        self, boot: HostFactory, network: Switch, dns_setup: BindSetup, directory: Path
+    ) -> None:
         self.hosts, self._port = boot(MEMBERS), dns_setup.named.port
         for name, address in MEMBERS.items():
             network.connect(self.hosts[name], address)
@@ -51,9 +53,11 @@ class Guided:
         self.admin = Shell(directory / "admin", {"scp": self._scp}, directory)
 
     def _scp(self, argv: list[str], directory: Path, stdin: str) -> Reply:
-        *sources, to = argv
-        host, _, path = to.rpartition(":")
-        target = self.hosts[BESIDE.get(host, host)].files / path[1:] if host else directory / path
+        *sources, destination = argv
+        host, _, path = destination.rpartition(":")
+        target = (
+            self.hosts[HOST_ALIASES.get(host, host)].files / path[1:] if host else directory / path
+        )
         for source in sources:
             shutil.copy(self._files.get(source, directory / source), target)
         return Reply()
@@ -71,10 +75,10 @@ class Guided:
             )
             # The same file again, which takes the time of a whole start.
             script = re.sub(r"(?m)^\S*dnslb check --config \S+", "true", script)
-        host = self.hosts[BESIDE.get(name, name)]
+        host = self.hosts[HOST_ALIASES.get(name, name)]
         if "dnslbctl raft" in script:
             # An operator would retry a command that fails because there is no leader yet.
-            wait(partial(succeeds, host, script))
+            wait_for(partial(succeeds, host, script))
         else:
             host.run(script)
 
@@ -85,11 +89,11 @@ class Guided:
 
 @pytest.mark.timeout(550)  # everything in it starts from nothing
 def test_systemd_guide_sets_up_and_upgrades_three_members(
-    boot: Boot, network: Switch, web: list[Endpoint], named: StartNamed, tmp_path: Path
+    boot: HostFactory, network: Switch, web: list[Endpoint], named: StartNamed, tmp_path: Path
 ) -> None:
-    dns_setup = BindSetup(tmp_path, named, place=network.place(NAME_SERVER))
-    guided = Guided(boot, network, dns_setup, tmp_path)
-    hosts = guided.hosts
+    dns_setup = BindSetup(tmp_path, named, place=network.netns_at(NAME_SERVER))
+    deployment = GuideDeployment(boot, network, dns_setup, tmp_path)
+    hosts = deployment.hosts
     with ThreadPoolExecutor() as pool:
         for block in blocks_of(GUIDE):
             assert block.hosts, f"this does not say where to run it:\n{block.script}"
@@ -97,33 +101,35 @@ def test_systemd_guide_sets_up_and_upgrades_three_members(
                 continue  # test_upgrade_guide.py
             # The upgrade restarts them, one after the other.
             script = block.script.replace("systemctl restart dnslb", "true")
-            list(pool.map(guided.run, block.hosts, repeat(script)))
-    wait(lambda: dns_setup.values(f"www.{ZONE}") == set(WEB))
+            list(pool.map(deployment.run, block.hosts, repeat(script)))
+    wait_for(lambda: dns_setup.values(f"www.{ZONE}") == set(WEB_IPS))
 
-    install, change_over = section(UPGRADE, "Upgrade")
+    install_script, switch_script = section_commands(UPGRADE_GUIDE, "Upgrade")
     for name in MEMBERS:
-        guided.run(name, install)
-        guided.run(name, change_over)
-        wait(guided.has_members)
+        deployment.run(name, install_script)
+        deployment.run(name, switch_script)
+        wait_for(deployment.has_members)
     hosts["fra-3"].run("systemctl is-active dnslb-agent")
-    wait(lambda: "3 of 3 report" in hosts["fra-1"].run("dnslbctl status"))
+    wait_for(lambda: "3 of 3 report" in hosts["fra-1"].run("dnslbctl status"))
     web[0].down()
-    wait(lambda: dns_setup.values(f"www.{ZONE}") == {WEB[1]})
+    wait_for(lambda: dns_setup.values(f"www.{ZONE}") == {WEB_IPS[1]})
     for address in MEMBERS.values():
-        wait(partial(network.succeeds, address, 8080, "/metrics"))
+        wait_for(partial(network.probe_succeeds, address, 8080, "/metrics"))
     restore_a_snapshot(hosts["fra-1"], [*hosts.values()])
-    guided.admin.close()
+    deployment.admin.close()
 
 
 def restore_a_snapshot(host: Host, members: list[Host]) -> None:
     """Restore a snapshot on one machine, as after the loss of all members."""
-    (save,) = (script for script in section(UPGRADE, "Back up") if "snapshot" in script)
-    (restore,) = section(RECOVERY, "All members are lost")
-    wait(partial(succeeds, host, "dnslbctl drain 10.0.0.81 --reason disk"))
-    host.run(save)
-    for one in members:
-        one.run("systemctl stop dnslb")
+    (save_script,) = (
+        script for script in section_commands(UPGRADE_GUIDE, "Back up") if "snapshot" in script
+    )
+    (restore_script,) = section_commands(RECOVERY_GUIDE, "All members are lost")
+    wait_for(partial(succeeds, host, "dnslbctl drain 10.0.0.81 --reason disk"))
+    host.run(save_script)
+    for member in members:
+        member.run("systemctl stop dnslb")
     host.run("rm -r /var/lib/dnslb/fra-1")
-    host.run(restore)
-    wait(lambda: "disk" in host.run("dnslbctl overrides"))
+    host.run(restore_script)
+    wait_for(lambda: "disk" in host.run("dnslbctl overrides"))
     assert "fra-2" not in host.run("dnslbctl members")

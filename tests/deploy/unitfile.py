@@ -26,31 +26,31 @@ class Unit:
     @classmethod
     def read(cls, name: str, *drop_ins: str) -> Unit:
         settings: dict[tuple[str, str], list[str]] = {}
-        for path in (name, *(f"{name}.d/{one}" for one in drop_ins)):
+        for path in (name, *(f"{name}.d/{drop_in}" for drop_in in drop_ins)):
             for section, key, value in _lines(DIRECTORY / path):
                 settings.setdefault((section, key), []).append(value)
         return cls(name, settings)
 
     def service(self, key: str) -> list[str]:
-        return [self.expanded(value) for value in self.settings.get(("Service", key), [])]
+        return [self.expand_specifiers(value) for value in self.settings.get(("Service", key), [])]
 
-    def one(self, key: str) -> str:
+    def single_value(self, key: str) -> str:
         (value,) = self.service(key)
         return value
 
     @property
-    def credentials(self) -> str:
+    def credentials_dir(self) -> str:
         return f"/run/credentials/{self.name}"
 
-    def expanded(self, value: str) -> str:
+    def expand_specifiers(self, value: str) -> str:
         """Expand the specifiers of systemd.unit(5) that the files use. Raises KeyError
         for others.
         """
-        meaning = {"d": self.credentials, "S": "/var/lib", "t": "/run", "%": "%"}
-        return _SPECIFIER.sub(lambda found: meaning[found[1]], value)
+        expansions = {"d": self.credentials_dir, "S": "/var/lib", "t": "/run", "%": "%"}
+        return _SPECIFIER.sub(lambda found: expansions[found[1]], value)
 
     @property
-    def loaded(self) -> dict[str, str]:
+    def credential_files(self) -> dict[str, str]:
         """Credentials: name → the file of the host."""
         pairs = (value.partition(":") for value in self.service("LoadCredential"))
         return {name: source for name, _, source in pairs}
@@ -70,7 +70,7 @@ def _lines(path: Path) -> Iterable[tuple[str, str, str]]:
         if line[0] == "[":
             section = line.strip("[]")
             continue
-        key, equals, value = line.partition("=")
-        assert equals, line
+        key, separator, value = line.partition("=")
+        assert separator, line
         assert section, line
         yield section, key, value

@@ -9,7 +9,7 @@ import subprocess
 from http.client import HTTPConnection
 
 from tests.deploy.hosts import Host
-from tests.deploy.sandbox import WITH_US, Sandbox
+from tests.deploy.sandbox import KILL_WITH_PARENT, Sandbox
 from tests.system.faults.network import NetNamespace
 
 GATEWAY = "10.1.0.254"
@@ -19,14 +19,16 @@ class Switch:
     """A bridge. ``addresses`` are its own, at which the test's servers are reachable."""
 
     def __init__(self, *addresses: str) -> None:
-        self._links = 0
+        self._link_count = 0
         script = (
             "ip link add br0 type bridge && ip link set br0 up && ip link set lo up && "
             + "".join(f"ip address add {a}/24 dev br0 && " for a in addresses or (GATEWAY,))
             + "echo up && exec sleep infinity"
         )
         self._holder = subprocess.Popen(
-            [*WITH_US, "unshare", "--net", "sh", "-c", script], stdout=subprocess.PIPE, text=True
+            [*KILL_WITH_PARENT, "unshare", "--net", "sh", "-c", script],
+            stdout=subprocess.PIPE,
+            text=True,
         )
         assert self._holder.stdout is not None
         assert self._holder.stdout.readline() == "up\n"
@@ -37,26 +39,28 @@ class Switch:
         assert self._holder.stdout is not None
         self._holder.stdout.close()
 
-    def place(self, address: str) -> NetNamespace:
+    def netns_at(self, address: str) -> NetNamespace:
         """Return the namespace for servers and sockets at one of the bridge's addresses."""
         return NetNamespace(address, address, self._holder.pid)
 
-    def connect(self, to: Sandbox | Host, address: str) -> None:
-        self._links += 1
-        link = f"v{self._links}"
-        self._inside("ip", "link", "add", link, "type", "veth", "peer", "eth0", "netns", to.pid)
-        self._inside("ip", "link", "set", link, "master", "br0", "up")
-        for words in (
+    def connect(self, host: Sandbox | Host, address: str) -> None:
+        self._link_count += 1
+        link = f"v{self._link_count}"
+        self._run_in_netns(
+            "ip", "link", "add", link, "type", "veth", "peer", "eth0", "netns", host.pid
+        )
+        self._run_in_netns("ip", "link", "set", link, "master", "br0", "up")
+        for args in (
             ("address", "add", f"{address}/24", "dev", "eth0"),
             ("link", "set", "eth0", "up"),
         ):
-            subprocess.run(["nsenter", f"--target={to.pid}", "--net", "ip", *words], check=True)
+            subprocess.run(["nsenter", f"--target={host.pid}", "--net", "ip", *args], check=True)
 
-    def succeeds(self, address: str, port: int, path: str) -> bool:
+    def probe_succeeds(self, address: str, port: int, path: str) -> bool:
         """Return whether a probe gets the status 200."""
         connection = HTTPConnection(address, port, timeout=5)
         try:
-            with self.place(GATEWAY).inside():
+            with self.netns_at(GATEWAY).inside():
                 connection.request("GET", path)
             return connection.getresponse().status == 200
         except OSError:
@@ -64,7 +68,7 @@ class Switch:
         finally:
             connection.close()
 
-    def _inside(self, *command: str) -> str:
+    def _run_in_netns(self, *command: str) -> str:
         return subprocess.run(
             ["nsenter", f"--target={self._holder.pid}", "--net", *command],
             check=True,

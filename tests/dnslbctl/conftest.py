@@ -22,7 +22,7 @@ def cli(capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> C
 def plain(tmp_path: Path) -> Iterator[Member]:
     """A member without TLS, which leads."""
     status = make_status(lb("www.example.org", ep("tcp://192.0.2.1:80")))
-    answer = ClusterReply(('id: "fra-1"',), {"id": "fra-1"})
-    found = Member(tmp_path / "p", fake_ops=FakeOperations(status, cluster_reply=answer))
-    with running_members(found):
-        yield found
+    reply = ClusterReply(('id: "fra-1"',), {"id": "fra-1"})
+    member = Member(tmp_path / "p", fake_ops=FakeOperations(status, cluster_reply=reply))
+    with running_members(member):
+        yield member

@@ -200,7 +200,7 @@ SITES = make_status(
             lagging=(_SERVER_LAG, _UNREACHABLE_SERVER_LAG),
             unasked=("ns4 has no address", "ns5 answers REFUSED"),
             not_serving=("ns5 answers REFUSED",),
-            answered={RRsetKey("www.example.org", "A"): ("192.0.2.1", "192.0.2.2")},
+            served_ips={RRsetKey("www.example.org", "A"): ("192.0.2.1", "192.0.2.2")},
         ),
         "example.net": replace(
             VERIFIED_ZONE, name="example.net", unverified="-verify-servers is off"
@@ -244,7 +244,7 @@ SITES = make_status(
 
 
 def _follower() -> DaemonSample:
-    status = sample_data.CROWD
+    status = sample_data.BUSY_STATUS
     first_agent, second_agent, third_agent = status.agents
     agents = (
         replace(first_agent, suspect=True),
@@ -257,11 +257,11 @@ def _follower() -> DaemonSample:
             role="leader" if member.id == "fra-2" else "follower",
             is_self=member.id == "fra-1",
         )
-        for member in sample_data.RAFT.members
+        for member in sample_data.RAFT_VIEW.members
     )
     unobserved_member = MemberView("ber-5", "10.20.5.5:3648", "voter", "follower", False, "0.1.0")
     cluster = replace(
-        sample_data.RAFT,
+        sample_data.RAFT_VIEW,
         role="follower",
         leader=("fra-2", "10.20.2.5:3648"),
         members=(
@@ -271,7 +271,7 @@ def _follower() -> DaemonSample:
         ),
     )
     follower_status = replace(status, agents=agents, lease=None, gate="no full round yet")
-    return DaemonSample(follower_status, sample_data.info("raft"), cluster)
+    return DaemonSample(follower_status, sample_data.instance_info("raft"), cluster)
 
 
 # ------------------------------------------------------------------------------ a name alone
@@ -333,9 +333,9 @@ _EMPTY_STATUS = make_status(agents=(), zones={}, gate="no full round from a quor
 
 SAMPLES = {
     "crowd": DaemonSample(
-        sample_data.CROWD,
-        sample_data.info("raft"),
-        sample_data.RAFT,
+        sample_data.BUSY_STATUS,
+        sample_data.instance_info("raft"),
+        sample_data.RAFT_VIEW,
         sample_data.ENTRIES,
         sample_data.round_trip_s,
         lambda monitor: 200 if monitor.protocol == "http" else 0,

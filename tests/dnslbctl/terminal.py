@@ -61,7 +61,7 @@ class TerminalSession:
     def type(self, text: str) -> None:
         os.write(self.master_fd, text.encode())
 
-    def finish(self) -> int:
+    def wait_exit(self) -> int:
         while self._read():
             pass
         os.close(self.master_fd)

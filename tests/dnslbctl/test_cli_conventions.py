@@ -75,13 +75,13 @@ def test_help_has_description_options_and_example(spec: cli.CommandSpec) -> None
 def test_raft_help_has_a_valid_example(command: str) -> None:
     args = shlex.split(raft_usage.help_for(command)[-1])
     assert args[:2] == ["dnslbctl", "raft"]
-    assert raft_usage.parse_raft_command(args[2:], raft_usage.DNSLBCTL)[0] == command
+    assert raft_usage.parse_raft_command(args[2:], raft_usage.DNSLBCTL_PREFIX)[0] == command
 
 
 @pytest.mark.parametrize("command", [name for name in raft_usage.COMMANDS if "_" in name])
 def test_raft_commands_accept_dashes(command: str, capsys: pytest.CaptureFixture[str]) -> None:
     dashed_name, arguments = command.replace("_", "-"), ["1"] * len(raft_usage.COMMANDS[command])
-    assert raft_usage.parse_raft_command([dashed_name, *arguments], raft_usage.DNSLBCTL) == (
+    assert raft_usage.parse_raft_command([dashed_name, *arguments], raft_usage.DNSLBCTL_PREFIX) == (
         command,
         arguments,
     )

@@ -66,7 +66,7 @@ def complete(daemon: Daemon, line: str, cwd: Path | None = None) -> list[str]:
     """
     result = subprocess.run(
         ["bash", "-c", code],
-        env=environ(DNSLB_SOCKET=str(daemon.path), PATH=path_of(daemon)),
+        env=environ(DNSLB_SOCKET=str(daemon.path), PATH=search_path(daemon)),
         cwd=cwd,
         capture_output=True,
         text=True,
@@ -77,7 +77,7 @@ def complete(daemon: Daemon, line: str, cwd: Path | None = None) -> list[str]:
     return result.stdout.split()
 
 
-def path_of(daemon: Daemon) -> str:
+def search_path(daemon: Daemon) -> str:
     return f"{daemon.path.parent}/bin:/usr/bin:/bin"
 
 
@@ -164,7 +164,7 @@ def test_completion_works_in_an_interactive_bash(daemon: Daemon) -> None:
     master_fd, slave_fd = pty.openpty()
     shell = subprocess.Popen(
         ["bash", "--norc", "--noprofile", "-i"],
-        env=environ(DNSLB_SOCKET=str(daemon.path), PATH=path_of(daemon), TERM="dumb"),
+        env=environ(DNSLB_SOCKET=str(daemon.path), PATH=search_path(daemon), TERM="dumb"),
         stdin=slave_fd,
         stdout=slave_fd,
         stderr=slave_fd,

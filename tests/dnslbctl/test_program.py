@@ -21,7 +21,12 @@ from dnslb.model.operator_commands import Command, CommandReply
 from dnslbctl import cli
 from dnslbctl.__main__ import main
 from dnslbctl.connection.session import CommandSession
-from dnslbctl.usage.raft_usage import DNSLBCTL, RAFTADMIN, RaftUsageError, parse_raft_command
+from dnslbctl.usage.raft_usage import (
+    DNSLBCTL_PREFIX,
+    RAFTADMIN_PREFIX,
+    RaftUsageError,
+    parse_raft_command,
+)
 from tests.dnslbctl.daemon import Daemon, running_daemon
 from tests.dnslbctl.terminal import TerminalSession, environ
 from tests.doubles.operations import NOW_WALL, change, entry, ep, lb, make_alert, make_status
@@ -293,10 +298,16 @@ def test_errors_without_a_daemon_have_a_message_and_exit_code(
 @pytest.mark.parametrize("command_line", ["add_voter b 127.0.0.1:1", "remove_server b"])
 def test_the_previous_index_may_be_left_out(command_line: str) -> None:
     command, *arguments = command_line.split()
-    assert parse_raft_command([command, *arguments], DNSLBCTL) == (command, [*arguments, "0"])
-    assert parse_raft_command([command, *arguments, "7"], DNSLBCTL) == (command, [*arguments, "7"])
+    assert parse_raft_command([command, *arguments], DNSLBCTL_PREFIX) == (
+        command,
+        [*arguments, "0"],
+    )
+    assert parse_raft_command([command, *arguments, "7"], DNSLBCTL_PREFIX) == (
+        command,
+        [*arguments, "7"],
+    )
     with pytest.raises(RaftUsageError, match="previous_index"):
-        parse_raft_command([command, *arguments], RAFTADMIN)
+        parse_raft_command([command, *arguments], RAFTADMIN_PREFIX)
 
 
 def test_help_and_version_work_without_a_daemon() -> None:
@@ -394,20 +405,20 @@ def test_draining_several_endpoints_prompts_at_a_terminal(daemon: Daemon) -> Non
         screen = TerminalSession(daemon, "drain", "192.0.2.1", "--reason", "r")
         screen.wait_for("drain all of them? [y/N]")
         screen.type(answer)
-        assert screen.finish() == code
+        assert screen.wait_exit() == code
         assert len(daemon.fake_ops.commands) == commands
     assert daemon.fake_ops.commands[0][0].insist is False, "yes to the list is no --yes"
 
 
 def test_yes_flag_skips_the_prompt_at_a_terminal(daemon: Daemon) -> None:
     screen = TerminalSession(daemon, "--yes", "drain", "192.0.2.1", "--reason", "r")
-    assert screen.finish() == 0
+    assert screen.wait_exit() == 0
     assert len(daemon.fake_ops.commands) == 1
 
 
 def test_status_is_coloured_at_a_terminal(daemon: Daemon) -> None:
     screen = TerminalSession(daemon, "status")
-    assert screen.finish() == 0
+    assert screen.wait_exit() == 0
     assert "\x1b[1;31m✗ CRITICAL\x1b[0m" in screen.text
 
 
@@ -418,12 +429,12 @@ def test_events_are_followed_until_the_daemon_stops(daemon: Daemon) -> None:
     screen.wait_for("three")
     daemon.stop_soon()
     screen.wait_for("the daemon is shutting down")
-    assert screen.finish() == 1
+    assert screen.wait_exit() == 1
 
 
 def test_following_events_exits_with_130_on_sigint(daemon: Daemon) -> None:
     screen = TerminalSession(daemon, "--json", "events", "-f")
     screen.wait_for('"message":"two"')
     screen.process.send_signal(signal.SIGINT)
-    assert screen.finish() == 130
+    assert screen.wait_exit() == 130
     assert "Traceback" not in screen.text

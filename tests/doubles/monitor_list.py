@@ -16,7 +16,7 @@ from dnslb.net.watchable import Watchable
 class MemoryListStore:
     """An in-memory store for the monitor list.
 
-    The next calls raise ``errors``, and take ``prepare_s`` or ``send_s``. ``sent_lists`` has every list
+    The next calls raise ``errors``, and take ``prepare_delay_s`` or ``send_s``. ``sent_lists`` has every list
     that was written, and ``started_count`` counts the writes that were started.
     """
 
@@ -24,7 +24,7 @@ class MemoryListStore:
     sent_lists: list[MonitorList] = field(default_factory=list)
     prepare_errors: deque[SourceError] = field(default_factory=deque)
     send_errors: deque[SourceError] = field(default_factory=deque)
-    prepare_s: float = 0.0
+    prepare_delay_s: float = 0.0
     send_s: float = 0.0
     prepare_count: int = 0
     started_count: int = 0
@@ -33,7 +33,7 @@ class MemoryListStore:
         await self.stored_list.wait_value(lambda stored_list: stored_list != monitors)
 
     async def prepare(self, monitors: MonitorList) -> _PreparedWrite | None:
-        await trio.sleep(self.prepare_s)
+        await trio.sleep(self.prepare_delay_s)
         self.prepare_count += 1
         if self.prepare_errors:
             raise self.prepare_errors.popleft()

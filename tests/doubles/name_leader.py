@@ -47,12 +47,12 @@ class NameLeader:
                 self.store(discoveries)
 
     def store(self, discoveries):
-        merged_entries = {**self.discovery.stored, **discoveries}
+        merged_entries = {**self.discovery.targets, **discoveries}
         self.discovery.use_stored({key: rows for key, rows in merged_entries.items() if rows})
 
     def declarations(self, label):
         rows_by_label = {
-            k.partition(".")[0]: rows for k, rows in stored_names(self.discovery.stored)
+            k.partition(".")[0]: rows for k, rows in stored_names(self.discovery.targets)
         }
         return decode_declarations(rows_by_label.get(label, ()))
 
@@ -61,7 +61,7 @@ class NameLeader:
         """The stored addresses, by the first label of each name."""
         return {
             name.partition(".")[0]: sorted(target.host for target in rows if target.host)
-            for name, rows in stored_names(self.discovery.stored)
+            for name, rows in stored_names(self.discovery.targets)
         }
 
     def alerts(self, kind=""):
@@ -69,14 +69,14 @@ class NameLeader:
         kinds = [kind] if kind else ["endpoints-from", "declaration-refused"]
         return [f"{alert.sentence} | {alert.next}" for alert in alerts if alert.kind in kinds]
 
-    async def until(self, condition):
+    async def wait_until(self, condition):
         with trio.move_on_after(WAIT_TIMEOUT_S):
             while not condition():  # noqa: ASYNC110 - the conditions have no event
                 await trio.sleep(0.05)
         assert condition(), (self.names, self.alerts())
 
     @asynccontextmanager
-    async def leading(self):
+    async def run_as_leader(self):
         self.discovery.set_leading(True)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.discovery.run)

@@ -143,16 +143,16 @@ class Shelf(BaseProvider):  # type: ignore[misc]
             case "prints":
                 print("to standard output, where answers go")
             case "babbles":
-                write_everywhere(b'{"type": "Zones", "zones": [1]}\n')
+                write_to_all_fds(b'{"type": "Zones", "zones": [1]}\n')
             case "never ends":
                 while True:
-                    write_everywhere(b"x" * 65_536)
+                    write_to_all_fds(b"x" * 65_536)
             case "shouts":
                 print(self.token * 20_000, file=sys.stderr, flush=True)
                 os._exit(8)
 
 
-def write_everywhere(data: bytes) -> None:
+def write_to_all_fds(data: bytes) -> None:
     """Write to all descriptors, including the worker's channel, which nothing stops a
     class doing.
     """

@@ -21,7 +21,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.sanitize_text import bounded_message
 from dnslb.model.votes.health import UNKNOWN, VOTE_STATES, Report
 from dnslb.net.clock import Clock
-from dnslb.ports import Deliver, Watched
+from dnslb.ports import DeliverReport, Observable
 
 BYTES_MAX = 64_000_000
 ENTRIES_MAX = 100_000
@@ -161,7 +161,7 @@ def _by_monitor(value: object, key: str) -> dict[str, str]:
     return values_by_monitor
 
 
-class Replay:
+class ReplaySource:
     """A `Source` that delivers each of ``entries`` once, in time order."""
 
     def __init__(self, entries: Iterable[RecordedReport], *, clock: Clock | None = None) -> None:
@@ -170,11 +170,11 @@ class Replay:
         self._last_deliveries: dict[str, tuple[RecordedReport, float]] = {}
 
     @classmethod
-    def from_file(cls, path: Path, *, clock: Clock | None = None) -> Replay:
+    def from_file(cls, path: Path, *, clock: Clock | None = None) -> ReplaySource:
         """Load a recording from a file. Raises `ConfigError`."""
         return cls(read_file(path), clock=clock)
 
-    async def run(self, deliver: Deliver, monitors: Watched[MonitorList]) -> None:
+    async def run(self, deliver: DeliverReport, monitors: Observable[MonitorList]) -> None:
         """Deliver the reports, then keep following changes of ``monitors`` until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._follow_monitors, deliver, monitors)
@@ -185,7 +185,9 @@ class Replay:
                 self._last_deliveries[entry.agent] = (entry, now.mono)
                 await deliver(self._report(entry, now.mono, monitors.value))
 
-    async def _follow_monitors(self, deliver: Deliver, monitors: Watched[MonitorList]) -> None:
+    async def _follow_monitors(
+        self, deliver: DeliverReport, monitors: Observable[MonitorList]
+    ) -> None:
         revision = monitors.revision
         while True:
             monitor_list = await monitors.wait_changed(revision)

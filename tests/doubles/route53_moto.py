@@ -25,7 +25,7 @@ from urllib.parse import quote, urlencode
 from xml.etree import ElementTree
 from xml.sax.saxutils import escape
 
-from tests.doubles.hosted.api import SECRET, ZONE, Call, HostedApi, Rejected, Reply, RRsets
+from tests.doubles.hosted.api import SECRET, ZONE, Call, CallRejected, HostedApi, Reply, RRsets
 
 KEY_ID = "AKIDEXAMPLE"
 NAMESPACE = "https://route53.amazonaws.com/doc/2013-04-01/"
@@ -40,7 +40,7 @@ _ACTIONS = {
     ("POST", 3): "ChangeResourceRecordSets",
 }
 """The IAM action by method and number of path segments after the API version."""
-_accounts = itertools.count(10**11)
+_account_ids = itertools.count(10**11)
 
 
 def error(status: int, code: str, message: str) -> Reply:
@@ -50,8 +50,8 @@ def error(status: int, code: str, message: str) -> Reply:
     )
 
 
-def _invalid_batch_error(message: str) -> Rejected:
-    return Rejected(error(400, "InvalidChangeBatch", f"[{message}]"))
+def _invalid_batch_error(message: str) -> CallRejected:
+    return CallRejected(error(400, "InvalidChangeBatch", f"[{message}]"))
 
 
 def _stored_name(name: str) -> str:
@@ -86,7 +86,7 @@ class MotoRoute53(HostedApi):
     unchanged_set: Literal["checked", "rejected", "ignored"] = "checked"
     """What happens to a DELETE and a CREATE of equal values, which AWS does not document."""
     calls_per_s: int | None = None
-    _account: str = field(default_factory=lambda: str(next(_accounts)))
+    _account: str = field(default_factory=lambda: str(next(_account_ids)))
     _call_times: deque[float] = field(default_factory=deque)
 
     @property
@@ -162,11 +162,13 @@ class MotoRoute53(HostedApi):
         """Verify signature version 4, independently of botocore."""
         headers = {name.lower(): value for name, value in call.headers.items()}
         if (auth_match := _AUTHORIZATION.fullmatch(headers.get("authorization", ""))) is None:
-            raise Rejected(error(403, "MissingAuthenticationToken", "The request is not signed"))
+            raise CallRejected(
+                error(403, "MissingAuthenticationToken", "The request is not signed")
+            )
         key_id, scope, signed_headers, signature = auth_match.groups()
         secret, token = self.keys.get(key_id, ("", ""))
         if not secret or headers.get("x-amz-security-token", "") != token:
-            raise Rejected(error(403, "InvalidClientTokenId", "The security token is invalid"))
+            raise CallRejected(error(403, "InvalidClientTokenId", "The security token is invalid"))
         canonical_request = "\n".join(
             (
                 call.method,
@@ -193,7 +195,7 @@ class MotoRoute53(HostedApi):
         ):
             # AWS echoes the canonical request, and with it the session token.
             message = f"The signature does not match; the canonical request is {canonical_request}"
-            raise Rejected(error(403, "SignatureDoesNotMatch", message))
+            raise CallRejected(error(403, "SignatureDoesNotMatch", message))
 
     def _check_rate(self) -> None:
         if self.calls_per_s is None:
@@ -201,7 +203,7 @@ class MotoRoute53(HostedApi):
         while self._call_times and self._call_times[0] <= time.monotonic() - 1.0:
             self._call_times.popleft()
         if len(self._call_times) >= self.calls_per_s:
-            raise Rejected(error(400, "Throttling", "Rate exceeded"))
+            raise CallRejected(error(400, "Throttling", "Rate exceeded"))
         self._call_times.append(time.monotonic())
 
     def _check_batch(self, zone: Any, changes: Sequence[_Change]) -> None:
@@ -243,13 +245,13 @@ def _changes(body: bytes) -> list[_Change]:
         ]
         expected = ["Action", "ResourceRecordSet", "Name", "Type", "TTL", "ResourceRecords"]
         if sorted(tags) != sorted(expected) or not values:
-            raise Rejected(error(400, "InvalidInput", "Invalid XML"))
+            raise CallRejected(error(400, "InvalidInput", "Invalid XML"))
         name, rtype, ttl = (rrset.findtext(f"{{*}}{tag}", "") for tag in expected[2:5])
         changes.append(
             _Change(action.text or "", _stored_name(name), rtype, int(ttl), sorted(values))
         )
     if not changes:
-        raise Rejected(error(400, "InvalidInput", "Invalid XML: Changes is not complete"))
+        raise CallRejected(error(400, "InvalidInput", "Invalid XML: Changes is not complete"))
     return changes
 
 

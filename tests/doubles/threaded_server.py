@@ -9,7 +9,7 @@ from contextlib import contextmanager
 
 
 @contextmanager
-def serving(server: socketserver.TCPServer) -> Iterator[int]:
+def serve_in_thread(server: socketserver.TCPServer) -> Iterator[int]:
     with server:
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         yield server.server_address[1]

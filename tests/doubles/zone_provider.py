@@ -34,8 +34,8 @@ class ScriptedProvider:
     read_errors: deque[ProviderError | None] = field(default_factory=deque)
     prepare_errors: deque[ProviderError | None] = field(default_factory=deque)
     send_errors: deque[ProviderError | None] = field(default_factory=deque)
-    read_s: float = 0.0
-    prepare_s: float = 0.0
+    read_delay_s: float = 0.0
+    prepare_delay_s: float = 0.0
     send_s: float = 0.0
     before_gate: Callable[[], None] = lambda: None
     on_send: Callable[[], None] = lambda: None
@@ -55,14 +55,14 @@ class ScriptedProvider:
         configured: frozenset[RRsetKey] = frozenset(),
     ) -> ZoneReading:
         self.calls.append(f"scan {zone}" if scan else f"read {zone}")
-        await trio.sleep(self.read_s)
+        await trio.sleep(self.read_delay_s)
         _raise_next(self.read_errors)
         return ZoneReading(zone, names, {})
 
     async def prepare(self, plan: Plan, token: FencingToken) -> ScriptedWrite:
         self.calls.append(f"prepare {plan.zone}")
         self.tokens.append(token)
-        await trio.sleep(self.prepare_s)
+        await trio.sleep(self.prepare_delay_s)
         _raise_next(self.prepare_errors)
         self.before_gate()
         return ScriptedWrite(self, plan)
@@ -75,7 +75,7 @@ class ScriptedFence:
     taken_tokens: list[FencingToken] = field(default_factory=list)
     errors: deque[ProviderError | None] = field(default_factory=deque)
     read_errors: deque[ProviderError | None] = field(default_factory=deque)
-    take_s: float = 0.0
+    take_delay_s: float = 0.0
 
     async def read(self, zone: str) -> FencingToken | None:
         await trio.lowlevel.checkpoint()
@@ -85,7 +85,7 @@ class ScriptedFence:
     async def take(
         self, zone: str, token: FencingToken, how: Takeover = Takeover()
     ) -> tuple[str, ...]:
-        await trio.sleep(self.take_s)
+        await trio.sleep(self.take_delay_s)
         _raise_next(self.errors)
         self.taken_tokens.append(token)
         return ()

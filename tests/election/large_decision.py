@@ -17,7 +17,7 @@ from dnslb.model.state.stored_state import (
 SHARED_ADDRESS = "192.0.2.1"
 
 
-def all_withdrawn(names: int, later_s: float = 0.0) -> RecordDecisions:
+def mass_withdrawal(names: int, later_s: float = 0.0) -> RecordDecisions:
     """Build the decision for a failed address that many names share, and that has flapped
     in all.
     """

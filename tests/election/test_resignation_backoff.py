@@ -6,7 +6,7 @@ from dnslb.election.resignation_backoff import (
     PAUSE_S_MAX,
     PAUSE_S_MIN,
     ResignationBackoff,
-    was_clock_set,
+    did_clock_jump,
 )
 from dnslb.model.current_time import Now
 
@@ -28,6 +28,6 @@ def test_resignation_back_off_doubles_up_to_a_limit_and_resets_when_stable() -> 
 def test_wall_clock_step_is_detected_but_a_suspend_is_not_a_step() -> None:
     """Rule 1.1 of `safety.md`."""
     start_time = Now(mono=1.0, boot=1.0, wall=1.0)
-    assert was_clock_set(start_time, Now(mono=2.0, boot=2.0, wall=3.5))
-    assert was_clock_set(start_time, Now(mono=2.0, boot=2.0, wall=0.5))
-    assert not was_clock_set(start_time, Now(mono=2.0, boot=900.0, wall=900.5))
+    assert did_clock_jump(start_time, Now(mono=2.0, boot=2.0, wall=3.5))
+    assert did_clock_jump(start_time, Now(mono=2.0, boot=2.0, wall=0.5))
+    assert not did_clock_jump(start_time, Now(mono=2.0, boot=900.0, wall=900.5))

@@ -17,7 +17,7 @@ from dnslb.model.election.lease import Lease, is_earlier_run
 from dnslb.net.clock import FakeClock
 
 
-class Leases(list[Lease | None]):
+class PublishedLeases(list[Lease | None]):
     """The leases that the elector published, in order."""
 
     def __init__(self) -> None:
@@ -48,7 +48,7 @@ async def test_a_start_as_root_leaves_no_file_that_the_service_cannot_open(tmp_p
 async def test_the_lease_is_held_from_the_start_until_resigned(tmp_path: Path) -> None:
     store = StateFileStore(tmp_path / "state.json", FakeClock())
     elector = SingletonElector(store, instance_id="i1", owner_id="ours")
-    leases = Leases()
+    leases = PublishedLeases()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(elector.run, leases.publish)
         await leases.first.wait()
@@ -65,7 +65,7 @@ async def test_each_process_has_a_nonce_of_its_own(tmp_path: Path) -> None:
     nonces = set()
     for _ in range(3):
         store = StateFileStore(tmp_path / "state.json", FakeClock())
-        leases = Leases()
+        leases = PublishedLeases()
         async with trio.open_nursery() as nursery:
             elector = SingletonElector(store, instance_id="i1")
             nursery.start_soon(elector.run, leases.publish)
@@ -78,7 +78,7 @@ async def test_each_process_has_a_nonce_of_its_own(tmp_path: Path) -> None:
 
 async def test_copied_state_knows_only_the_runs_from_before_the_copy(tmp_path: Path) -> None:
     async def run(path: Path) -> Lease:
-        leases = Leases()
+        leases = PublishedLeases()
         async with trio.open_nursery() as nursery:
             elector = SingletonElector(StateFileStore(path, FakeClock()), instance_id="i1")
             nursery.start_soon(elector.run, leases.publish)

@@ -58,7 +58,7 @@ def replace_directory(path: Path, backup: Path) -> None:
     shutil.copytree(backup, path)
 
 
-LOSSES: dict[str, Callable[[Path, Path], object]] = {
+DATA_LOSS_CASES: dict[str, Callable[[Path, Path], object]] = {
     "removed": lambda path, backup: shutil.rmtree(path),
     "moved": lambda path, backup: path.rename(path.with_name("moved")),
     "file removed": lambda path, backup: (path / "state.json").unlink(),
@@ -68,10 +68,10 @@ LOSSES: dict[str, Callable[[Path, Path], object]] = {
 }
 
 
-@pytest.mark.parametrize("loss", LOSSES)
+@pytest.mark.parametrize("loss", DATA_LOSS_CASES)
 async def test_state_and_lock_are_restored(monitored_store: MonitoredStore, loss: str) -> None:
     os.utime(monitored_store.backup / "state.json", (1, 1))
-    LOSSES[loss](monitored_store.path, monitored_store.backup)
+    DATA_LOSS_CASES[loss](monitored_store.path, monitored_store.backup)
     await monitored_store.watch.require_durable()
     await monitored_store.watch.check()
     assert [kind for kind, _ in monitored_store.daemon.events] == ["state-store"]

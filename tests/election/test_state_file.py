@@ -19,7 +19,7 @@ from dnslb.model.state.stored_state import (
     StoredState,
 )
 from dnslb.net.clock import FakeClock
-from tests.election.large_decision import all_withdrawn
+from tests.election.large_decision import mass_withdrawal
 from tests.election.sample_data import CHANGES
 
 
@@ -51,7 +51,7 @@ async def test_state_survives_a_restart_and_the_guard_state_ages(tmp_path: Path)
 
 async def test_state_of_20000_flapping_endpoints_fits_in_the_file(tmp_path: Path) -> None:
     path, clock = tmp_path / "state.json", FakeClock()
-    state = await StateFileStore(path, clock).propose((all_withdrawn(20_000),))
+    state = await StateFileStore(path, clock).propose((mass_withdrawal(20_000),))
     assert (await load_state(path, clock))[0] == state
     assert len(to_bytes(SavedState(state))) < singleton.VALUE_BYTES_MAX / 4
 

@@ -26,7 +26,7 @@ from dnslb.election.raft.storage.state_machine import ReplicatedStateMachine
 from dnslb.election.singleton import StateFileStore
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.errors import StoreError
-from dnslb.model.balancers.provider_suffix_rules import PLACE_OF_ALL
+from dnslb.model.balancers.provider_suffix_rules import ALL_ZONES_KEY
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.stored_state import GuardMemory, OwnedRRset, RecordDecisions, StoredState
 from dnslb.net.clock import FakeClock
@@ -54,7 +54,7 @@ def check(state: StoredState, release: str) -> None:
     if release == "release-0.1.0":
         assert (state.checkpoint.places, guard.lost, pauses) == ({}, {}, {})
     else:
-        assert state.checkpoint.places.keys() == {PLACE_OF_ALL}
+        assert state.checkpoint.places.keys() == {ALL_ZONES_KEY}
         assert guard.kept_out == guard.lost.keys() == {FAILED_MEMBER}
         assert pauses["www.example.org"].reason == "dns work"
 

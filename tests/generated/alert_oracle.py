@@ -11,11 +11,11 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Literal, NamedTuple
 
-from tests.generated.expectations import REPORT_MAX_AGE_S, SLACK_S, SOURCE_LAG_S, Bounds
+from tests.generated.expectations import REPORT_MAX_AGE_S, SLACK_S, SOURCE_LAG_S, PublicationBounds
 from tests.generated.ground_truth import LONG_AGO, NEVER, ProviderCopy
-from tests.generated.oracle import GUARANTEE_S, ZONE_READ_S, Oracle, Violation
+from tests.generated.oracle import FAILOVER_DEADLINE_S, ZONE_READ_INTERVAL_S, Oracle, Violation
 
-VERIFY_TIMEOUT_S, UNKNOWN_S = 60, 60
+VERIFY_TIMEOUT_S, UNKNOWN_HEALTH_S = 60, 60
 
 Alert = Mapping[str, Any]
 """An element of ``attention`` in ``GET /v1/status``."""
@@ -79,14 +79,16 @@ class AlertOracle:
         return max(added_at, self._oracle.leads_from(copy, is_urgent=True))
 
     def _problems(
-        self, copy: ProviderCopy, bounds: Bounds
+        self, copy: ProviderCopy, bounds: PublicationBounds
     ) -> Iterator[tuple[OverdueProblem, float, float]]:
         """Yield each problem of a name, when it is certain at the earliest, and its time limit."""
         truth, oracle, name = self._truth, self._oracle, copy.name
         # Row: "the leader lacks a name of the active configuration".
         if name.fqdn in truth.outdated_names and oracle.is_leader_outdated and name.later:
-            if all(entry.listed_changed == LONG_AGO for entry in copy.balancer.entries.values()):
-                yield OverdueProblem(copy, "unchecked"), LONG_AGO, GUARANTEE_S
+            if all(
+                entry.listing_changed_at == LONG_AGO for entry in copy.balancer.entries.values()
+            ):
+                yield OverdueProblem(copy, "unchecked"), LONG_AGO, FAILOVER_DEADLINE_S
             return
         if bounds.down_from:
             yield from self._failures(copy, bounds)
@@ -96,7 +98,7 @@ class AlertOracle:
                 yield from self._unknown_addresses(copy)
 
     def _failures(
-        self, copy: ProviderCopy, bounds: Bounds
+        self, copy: ProviderCopy, bounds: PublicationBounds
     ) -> Iterator[tuple[OverdueProblem, float, float]]:
         oracle, history = self._oracle, self._oracle.history(copy)
         provider_values, secondary_values = oracle.served_values(copy)
@@ -115,7 +117,11 @@ class AlertOracle:
             (provider_values | secondary_values) & checked_values & bounds.failed_from.keys()
         ):
             since = max(bounds.failed_from[value], history.noticed_by.get(value, LONG_AGO))
-            limit_s = verify_limit_s if is_written or value not in provider_values else GUARANTEE_S
+            limit_s = (
+                verify_limit_s
+                if is_written or value not in provider_values
+                else FAILOVER_DEADLINE_S
+            )
             if value not in provider_values:
                 obstacles = oracle.obstacles.by_copy[copy]
                 since = max(since, history.written_at, obstacles.blocked_until)
@@ -125,7 +131,7 @@ class AlertOracle:
             yield (
                 OverdueProblem(copy, "all-down"),
                 since,
-                verify_limit_s if is_written else GUARANTEE_S,
+                verify_limit_s if is_written else FAILOVER_DEADLINE_S,
             )
 
     def _unknown_addresses(
@@ -136,7 +142,7 @@ class AlertOracle:
         unknown_entries = {
             entry.value: entry
             for entry in balancer.entries.values()
-            if truth.passes(check, entry.server) is None and not entry.override
+            if truth.majority_result(check, entry.server) is None and not entry.override
         }
         if not unknown_entries:
             return
@@ -148,18 +154,18 @@ class AlertOracle:
         since = lag_s + max(
             max(
                 truth.servers[entry.server].changed_at,
-                entry.listed_changed,
+                entry.listing_changed_at,
                 expected.checked_from(balancer, entry),
             )
             for entry in unknown_entries.values()
         )
         if len(unknown_entries) == len(balancer.entries):
-            yield OverdueProblem(copy, "all-unknown"), since, max(UNKNOWN_S, 3 * interval_s)
+            yield OverdueProblem(copy, "all-unknown"), since, max(UNKNOWN_HEALTH_S, 3 * interval_s)
         for value, entry in unknown_entries.items():
             is_checked = entry.is_listed and (entry.has_passed or not balancer.is_bare)
             is_serving = is_checked and value in published_values and not entry.is_cordoned
             if is_serving and False in truth.votes(check, entry.server):
-                yield OverdueProblem(copy, "disputed", value), since, UNKNOWN_S
+                yield OverdueProblem(copy, "disputed", value), since, UNKNOWN_HEALTH_S
 
     # ------------------------------------------------------------------------------------ judging
 
@@ -248,7 +254,8 @@ class AlertOracle:
             return False
         now, oracle = self._truth.now(), self._oracle
         return any(
-            now <= refused_at + ZONE_READ_S and oracle.history(copy).written_at < refused_at + 1
+            now <= refused_at + ZONE_READ_INTERVAL_S
+            and oracle.history(copy).written_at < refused_at + 1
             for copy in self.copies_of(alert)
             for refused_at in [oracle.obstacles.by_copy[copy].refused_at]
         )

@@ -10,7 +10,7 @@ from tests.generated import declarations, receiver
 from tests.generated.ground_truth import Balancer, Entry, GroundTruth
 from tests.generated.scenario import (
     ANCHOR_SERVER,
-    BARE_CHECKS,
+    AUTO_CHECKS,
     FALLBACK_ADDRESS,
     HOSTS_ZONE,
     HTTP_CHECKS,
@@ -24,7 +24,7 @@ AGENT_PORT = 8443
 
 
 def url(check: str, host: str) -> str:
-    if check in BARE_CHECKS:
+    if check in AUTO_CHECKS:
         return host
     host = f"[{host}]" if ":" in host else host
     url_suffixes = {"tcp": ":80", "tls": ":443", "none": ":80", "exec": ":80/bin/true"}

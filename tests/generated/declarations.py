@@ -97,7 +97,7 @@ def kubernetes_objects(truth: GroundTruth) -> dict[str, dict[str, Object]]:
 
 def _contents(balancer: Balancer, entries: list[Entry]) -> tuple[list[str], list[str], str]:
     """Return an object's hosts, addresses and path. An invalid one also has a wrong address."""
-    name, flaw = balancer.name, balancer.flaw
+    name, flaw = balancer.name, balancer.declaration_error
     invalid_hosts = {"wildcard": [f"*.{name.domain}"], "marker": [f"_dnslb.{name.domain}"]}
     addresses = [entry.value for entry in entries] + ([RIVAL_ADDRESS] if flaw else [])
     return (

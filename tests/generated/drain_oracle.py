@@ -21,7 +21,13 @@ from tests.generated.ground_truth import (
     ProviderCopy,
     ProviderFaults,
 )
-from tests.generated.oracle import GUARANTEE_S, STALE_WRITE_S, Oracle, Violation, format_values
+from tests.generated.oracle import (
+    FAILOVER_DEADLINE_S,
+    STALE_WRITE_S,
+    Oracle,
+    Violation,
+    format_values,
+)
 from tests.generated.overrides import Override
 from tests.generated.scenario import Provider
 
@@ -92,7 +98,7 @@ class DrainOracle:
             override = self._truth.override_of(balancer, entry)
             if entry.value not in after - before or override is None or override.kind == "force-up":
                 continue
-            if max(override.acknowledged_at, entry.override_changed) > sent_at:
+            if max(override.acknowledged_at, entry.override_changed_at) > sent_at:
                 continue
             # Exceptions: "a drained address that passes its checks", "`when-all-down`".
             is_allowed = override.has_last_resort(balancer, entry)
@@ -105,13 +111,13 @@ class DrainOracle:
 
     def check_alerts(self, alerts: Sequence[Alert]) -> None:
         """Require an alert for each name that has no alternative to its last resort."""
-        oracle, cutoff = self._oracle, self._truth.now() - GUARANTEE_S
+        oracle, cutoff = self._oracle, self._truth.now() - FAILOVER_DEADLINE_S
         kinds = ("drain-ignored", "all-down", "unknown")
         alert_subjects = {alert["subject"] for alert in alerts if alert["kind"] in kinds}
         for copy in self._truth.copies.values() if self._truth.overrides else ():
             balancer, published_at = copy.balancer, oracle.history(copy).published_at
             for entry in (entry for entry in balancer.listed_entries if entry.override == "drain"):
-                since = max(entry.override_changed, entry.listed_changed, balancer.added_at)
+                since = max(entry.override_changed_at, entry.listing_changed_at, balancer.added_at)
                 since = max(since, published_at.get(entry.value, NEVER))
                 if (
                     max(since, oracle.leads_from(copy, is_urgent=True)) < cutoff
@@ -209,7 +215,7 @@ class DrainOracle:
                 truth.faults[copy.provider] != ProviderFaults()
                 or max(obstacles.blocked_until, obstacles.refused_at) > wait.started_at
                 or bool(obstacles.may_be_held or oracle.history(copy).noticed_by)
-                or takeover_s + write_s > WAIT_TIMEOUT_S - SHORT_TTL_S - GUARANTEE_S
+                or takeover_s + write_s > WAIT_TIMEOUT_S - SHORT_TTL_S - FAILOVER_DEADLINE_S
                 or self._longest_ttl.get(copy, 0) > SHORT_TTL_S
                 or truth.override_of(balancer, entry) is not override
                 or self._count_alternatives(balancer, override, now) < copy.name.min_published

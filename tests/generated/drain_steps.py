@@ -16,7 +16,7 @@ from tests.generated.overrides import Override
 from tests.generated.scenario import Step
 
 if TYPE_CHECKING:
-    from tests.generated.runner import Runner
+    from tests.generated.runner import ScenarioRunner
 
 CONFIG_SOURCES = ("static", "table", "cname")
 EDITABLE_SOURCES = (*CONFIG_SOURCES, "file", "targets", "srv")
@@ -26,7 +26,7 @@ EDITABLE_SOURCES = (*CONFIG_SOURCES, "file", "targets", "srv")
 class DrainSteps:
     """Each public method that takes a `Step` performs the action with its name."""
 
-    def __init__(self, runner: Runner) -> None:
+    def __init__(self, runner: ScenarioRunner) -> None:
         self._runner, self._truth = runner, runner.truth
         self.oracle = DrainOracle(runner.oracle, runner.installation.ttls)
         self._revisions = count(1)
@@ -47,9 +47,9 @@ class DrainSteps:
     def known_from(self, balancer: Balancer, entry: Entry) -> float:
         """Return when dnslb has certainly discovered an entry, with its current check."""
         if (lag_s := SOURCE_LAG_S.get(balancer.name.source)) is None:
-            return entry.listed_changed
+            return entry.listing_changed_at
         ready_from = self._runner.oracle.expected.ready_from
-        return max(entry.listed_changed, balancer.added_at, ready_from) + lag_s
+        return max(entry.listing_changed_at, balancer.added_at, ready_from) + lag_s
 
     async def _wait_until_known(self, server: int) -> None:
         while self._runner.running_members and any(
@@ -67,7 +67,7 @@ class DrainSteps:
             return
         balancer, entry = lb_and_entry
         if step.how == "cordon":
-            entry.is_cordoned, entry.cordon_changed = True, self._truth.now()
+            entry.is_cordoned, entry.cordon_changed_at = True, self._truth.now()
         elif step.how == "pause":
             await self._runner.command("pause", step.target)
             balancer.is_paused = True
@@ -122,7 +122,7 @@ class DrainSteps:
             return
         balancer, entry = lb_and_entry
         if entry.is_cordoned:
-            entry.is_cordoned, entry.cordon_changed = False, self._truth.now()
+            entry.is_cordoned, entry.cordon_changed_at = False, self._truth.now()
         if balancer.is_paused:
             balancer.is_paused = False
             await self._runner.command("resume", step.target)
@@ -222,8 +222,8 @@ class DrainSteps:
         """Give these entries a new check, and return its revision."""
         revision = next(self._revisions)
         for entry in entries:
-            entry.revision, entry.listed_changed = revision, self._truth.now()
-            entry.check_changed = self.known_from(balancer, entry)
+            entry.revision, entry.listing_changed_at = revision, self._truth.now()
+            entry.check_changed_at = self.known_from(balancer, entry)
         self._truth.update_overrides()
         return revision
 

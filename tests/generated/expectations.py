@@ -21,7 +21,7 @@ DETECTION_S = 25
 
 Row: "the address has never passed its auto-detected check".
 """
-ANCHORS_S = 5
+ANCHOR_WAIT_S = 5
 """Row: "a failure waits for the anchors"."""
 AGENT_SYNC_S = 10
 """The standalone agents' ``--sync-interval``, and the longest time until they reconnect.
@@ -38,7 +38,7 @@ Row: "a removed address waits for its replacement".
 
 
 @dataclass
-class Bounds:
+class PublicationBounds:
     """What a name must and must not publish; each value has the time since when, or from when."""
 
     required_from: dict[str, float] = field(default_factory=dict)
@@ -83,7 +83,7 @@ class Expectations:
         if self.truth.scenario.agents:
             self.agents_ready_from = self.truth.now() + AGENT_SYNC_S + SLACK_S
 
-    def update(self) -> dict[str, Bounds]:
+    def update(self) -> dict[str, PublicationBounds]:
         """Return the bounds of every name, and note what they imply for later."""
         truth, now = self.truth, self.truth.now()
         self._count_names_per_server()
@@ -134,7 +134,7 @@ class Expectations:
         """Return when the standalone agents certainly check an entry."""
         if not self.truth.scenario.agents:
             return LONG_AGO
-        listed_at = max(balancer.added_at, entry.listed_changed, self.started_at)
+        listed_at = max(balancer.added_at, entry.listing_changed_at, self.started_at)
         listed_at += SOURCE_LAG_S.get(balancer.name.source, 0)
         # They get an auto-detected check only after they have voted on its detection.
         rounds = 3 if balancer.is_bare else 1
@@ -154,7 +154,7 @@ class Expectations:
     def _down_from(self, balancer: Balancer, entry: Entry) -> float:
         """Return when the entry certainly counts as down. Row: "`down-after`"."""
         truth = self.truth
-        if truth.passes(balancer.name.check, entry.server) is not False:
+        if truth.majority_result(balancer.name.check, entry.server) is not False:
             return NEVER
         if entry.override == "force-up":
             return NEVER
@@ -163,13 +163,13 @@ class Expectations:
             since = max(since, min(self.started_at, truth.now()))
         if balancer.name.down_after:
             loaded_at = self.loaded_by_leader.get(balancer.name.fqdn, balancer.added_at)
-            since = max(since, self.started_at, loaded_at, entry.listed_changed)
-        since = max(since, entry.override_changed, entry.check_changed)
+            since = max(since, self.started_at, loaded_at, entry.listing_changed_at)
+        since = max(since, entry.override_changed_at, entry.check_changed_at)
         since = max(since, self.checked_from(balancer, entry))
         if balancer.is_bare and not entry.has_passed:
-            since = max(since, self.started_at, balancer.added_at, entry.listed_changed)
+            since = max(since, self.started_at, balancer.added_at, entry.listing_changed_at)
             since += self.round_s + DETECTION_S
-        since += ANCHORS_S * truth.scenario.anchors
+        since += ANCHOR_WAIT_S * truth.scenario.anchors
         return since + self.detection_s(balancer, entry.server) + balancer.name.down_after
 
     def unusable_from(self, balancer: Balancer, entry: Entry) -> float:
@@ -179,10 +179,10 @@ class Expectations:
             times.append(self._down_from(balancer, entry))
         override = entry.override
         if override in ("drain", "force-down"):
-            times.append(entry.override_changed + 1)
+            times.append(entry.override_changed_at + 1)
         # The last healthy node of an IP version stays (rule 4.3). Row: "no address is healthy".
         if entry.is_cordoned and not override:
-            times.append(max(entry.cordon_changed + 3, self._replaced_from(balancer, entry)))
+            times.append(max(entry.cordon_changed_at + 3, self._replaced_from(balancer, entry)))
         if not entry.is_listed:
             times.append(self._removed_from(balancer, entry))
         return min(times)
@@ -203,7 +203,7 @@ class Expectations:
     def _removed_from(self, balancer: Balancer, entry: Entry) -> float:
         """Return when it must go. Row: "a removed address waits for its replacement"."""
         lag_s = SOURCE_LAG_S.get(balancer.name.source, 1)
-        since = entry.listed_changed
+        since = entry.listing_changed_at
         if balancer.name.source in ("host", "srv"):
             lag_s, since = DNS_SOURCE_REMOVAL_S, max(since, self.ready_from)
         known_from = [
@@ -218,13 +218,13 @@ class Expectations:
             return NEVER
         server = self.truth.servers[entry.server]
         loaded_at = self.loaded_by_leader.get(balancer.name.fqdn, LONG_AGO)
-        listed_from = max(entry.listed_changed, loaded_at) + SOURCE_LAG_S.get(
+        listed_from = max(entry.listing_changed_at, loaded_at) + SOURCE_LAG_S.get(
             balancer.name.source, 1
         )
-        changed_at = max(entry.override_changed, entry.cordon_changed)
+        changed_at = max(entry.override_changed_at, entry.cordon_changed_at)
         if override == "force-up":
             return max(listed_from, changed_at) + SLACK_S
-        if not self.truth.passes(balancer.name.check, entry.server):
+        if not self.truth.majority_result(balancer.name.check, entry.server):
             return NEVER
         detection_s = self.detection_s(balancer, entry.server)
         first_check = max(listed_from, self.checked_from(balancer, entry))
@@ -241,20 +241,20 @@ class Expectations:
         # An outdated member may or may not have a vote. Row: "no majority, or inconclusive checks".
         if truth.is_in_outdated_name(entry.server):
             return NEVER
-        is_unknown = truth.passes(balancer.name.check, entry.server) is None
+        is_unknown = truth.majority_result(balancer.name.check, entry.server) is None
         if not is_unknown or entry.override:
             return NEVER
         since = server.down_until + REPORT_MAX_AGE_S + self.detection_s(balancer, entry.server)
-        changed_at = max(entry.override_changed, entry.cordon_changed)
-        return max(since + damping_s(server.failures), changed_at, entry.listed_changed)
+        changed_at = max(entry.override_changed_at, entry.cordon_changed_at)
+        return max(since + damping_s(server.failures), changed_at, entry.listing_changed_at)
 
     # ----------------------------------------------------------------------------------- one name
 
-    def bounds(self, balancer: Balancer) -> Bounds:
+    def bounds(self, balancer: Balancer) -> PublicationBounds:
         entries, name = list(balancer.entries.values()), balancer.name
         usable_from = {entry.value: self.usable_from(balancer, entry) for entry in entries}
         unusable_from = {entry.value: self.unusable_from(balancer, entry) for entry in entries}
-        bounds = Bounds(usable_from=min(usable_from.values()))
+        bounds = PublicationBounds(usable_from=min(usable_from.values()))
         known_times = (min(usable_from[value], unusable_from[value]) for value in usable_from)
         bounds.certain_from = max((time for time in known_times if time < NEVER), default=LONG_AGO)
         preferred_values = [entry.value for entry in entries if not entry.priority]
@@ -283,7 +283,9 @@ class Expectations:
         self._add_all_down_policy(balancer, bounds, max(unusable_from.values()))
         return bounds
 
-    def _add_all_down_policy(self, balancer: Balancer, bounds: Bounds, down_from: float) -> None:
+    def _add_all_down_policy(
+        self, balancer: Balancer, bounds: PublicationBounds, down_from: float
+    ) -> None:
         if down_from == NEVER or any(
             entry.override or entry.is_cordoned for entry in balancer.entries.values()
         ):

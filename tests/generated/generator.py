@@ -10,7 +10,7 @@ import random
 from collections.abc import Iterator
 from dataclasses import replace
 
-from tests.generated.scenario import ANCHOR_SERVER, BARE_CHECKS, Name, Scenario, Step
+from tests.generated.scenario import ANCHOR_SERVER, AUTO_CHECKS, Name, Scenario, Step
 
 NAME_COUNTS = {
     1: 22,
@@ -64,19 +64,25 @@ THEME_WEIGHTS = {
     "restored_address": 1.2,
     "external_edit": 1,
 }
-CLUSTER_THEMES = {"leader": 7, "cut": 4, "rolling_restart": 3, "rollout": 6}
-AGENT_THEMES = {"disagreement": 7, "offline_agents": 3}
-NAME_THEMES = {"undeclared": 6, "flawed": 3, "new_path": 2, "intruder": 3, "unreadable": 2.5}
-DECLARING_SHARE = 0.25
+CLUSTER_THEME_WEIGHTS = {"leader": 7, "cut": 4, "rolling_restart": 3, "rollout": 6}
+AGENT_THEME_WEIGHTS = {"disagreement": 7, "offline_agents": 3}
+NAME_THEME_WEIGHTS = {"undeclared": 6, "flawed": 3, "new_path": 2, "intruder": 3, "unreadable": 2.5}
+DISCOVERED_NAMES_SHARE = 0.25
 """The share of scenarios that try to use discovered names."""
 TABLES_MAX = 4
-DECLARING_SOURCES = {"ingress": 3, "route": 2, "targets": 2, "mixed": 3}
+NAME_SOURCE_WEIGHTS = {"ingress": 3, "route": 2, "targets": 2, "mixed": 3}
 PROVIDER_STEPS = ("break", "glitch", "refuse", "freeze", "cut", "edit")
-LEFTOVERS = {"": 3, "stale-id": 1, "subzone": 1, "private-subzone": 1.5, "private-namesake": 0.5}
+LEFTOVER_WEIGHTS = {
+    "": 3,
+    "stale-id": 1,
+    "subzone": 1,
+    "private-subzone": 1.5,
+    "private-namesake": 0.5,
+}
 
 
 def generate(seed: int) -> Scenario:
-    return _with_receiver_fault(_Generator(seed).scenario())
+    return _with_receiver_fault(_ScenarioGenerator(seed).scenario())
 
 
 def _with_receiver_fault(scenario: Scenario) -> Scenario:
@@ -90,26 +96,30 @@ def _with_receiver_fault(scenario: Scenario) -> Scenario:
     return replace(scenario, steps=tuple(steps))
 
 
-class _Generator:
+class _ScenarioGenerator:
     def __init__(self, seed: int) -> None:
         self.seed = seed
         self.random = random.Random(seed)
-        self.provider = self.pick(
+        self.provider = self.weighted_choice(
             {"bind": 4, "file": 2, "cloudflare": 2, "route53": 2.5, "exec": 3}
         )
-        self.second_provider = self.pick({"": 12, "bind": 1, "exec": 0.6, "route53": 0.4})
-        self.members = self.pick({1: 6, 3: 1})
-        self.agents = self.pick({0: 12, 2: 2, 1: 0.2} if self.members == 1 else {0: 8, 2: 1})
+        self.second_provider = self.weighted_choice(
+            {"": 12, "bind": 1, "exec": 0.6, "route53": 0.4}
+        )
+        self.members = self.weighted_choice({1: 6, 3: 1})
+        self.agents = self.weighted_choice(
+            {0: 12, 2: 2, 1: 0.2} if self.members == 1 else {0: 8, 2: 1}
+        )
         self.has_anchors = self.chance(0.5 if self.agents else 0.15)
-        self.servers = list(range(1, self.pick(SERVER_COUNTS) + 1))
-        self.sites = self.pick({0: 4, 2: 2, 3: 1})
+        self.servers = list(range(1, self.weighted_choice(SERVER_COUNTS) + 1))
+        self.sites = self.weighted_choice({0: 4, 2: 2, 3: 1})
         self.leftover = ""
         if self.provider == "route53":
-            self.leftover = self.pick(LEFTOVERS)
+            self.leftover = self.weighted_choice(LEFTOVER_WEIGHTS)
         self.names = self.make_names()
         # These choices have their own stream, so they leave the other scenarios as they are.
         self.names_rng = random.Random(f"names {seed}")
-        if self.names_rng.random() < DECLARING_SHARE:
+        if self.names_rng.random() < DISCOVERED_NAMES_SHARE:
             self.names = self.with_declarations(self.names)
         self.discovered_names = [
             name for name in self.names if name.is_discovered and not name.later
@@ -120,15 +130,15 @@ class _Generator:
             self.name_limit = self.names_rng.choice(["", "max-names", "max-names-per-namespace"])
         self.new_servers = iter(range(len(self.servers) + 1, 200))
 
-    def pick(self, weights: dict):
+    def weighted_choice(self, weights: dict):
         return self.random.choices(list(weights), list(weights.values()))[0]
 
     def chance(self, probability: float) -> bool:
         return self.random.random() < probability
 
     def scenario(self) -> Scenario:
-        ipv6_share = self.pick({0: 6, 0.4: 3, 1: 1})
-        slow_share = self.pick({0: 3, 0.5: 1})
+        ipv6_share = self.weighted_choice({0: 6, 0.4: 3, 1: 1})
+        slow_share = self.weighted_choice({0: 3, 0.5: 1})
         server_ids = range(1, len(self.servers) + 4)
         has_exec = "exec" in (self.provider, self.second_provider)
         return Scenario(
@@ -137,7 +147,7 @@ class _Generator:
             tuple(self.make_steps()),
             self.provider,
             self.members,
-            self.pick({"wan": 6, "lan": 1}) if self.members > 1 else "wan",
+            self.weighted_choice({"wan": 6, "lan": 1}) if self.members > 1 else "wan",
             ipv6=tuple(server for server in server_ids if self.chance(ipv6_share)),
             slow=tuple(server for server in server_ids if self.chance(slow_share)),
             guard=self.chance(0.6),
@@ -148,7 +158,7 @@ class _Generator:
             second=self.second_provider,
             shared=bool(self.second_provider) and self.chance(0.5),
             verifies=self.leftover.endswith("subzone") or self.chance(0.4 if has_exec else 0.85),
-            call_s=self.pick({0.05: 3, 0.3: 2, 1: 1}) if has_exec else 0.05,
+            call_s=self.weighted_choice({0.05: 3, 0.3: 2, 1: 1}) if has_exec else 0.05,
             agents=self.agents,
             anchors=self.has_anchors,
             delete_after=self.delete_after,
@@ -158,8 +168,8 @@ class _Generator:
     # ---------------------------------------------------------------------------------- names
 
     def make_names(self) -> list[Name]:
-        count = self.pick(NAME_COUNTS)
-        zone_count = 1 if self.provider == "cloudflare" else self.pick(ZONE_COUNTS)
+        count = self.weighted_choice(NAME_COUNTS)
+        zone_count = 1 if self.provider == "cloudflare" else self.weighted_choice(ZONE_COUNTS)
         if len(self.servers) > 8:
             count = min(count, 3)
         elif zone_count > 3:
@@ -167,10 +177,10 @@ class _Generator:
         elif self.agents:
             count = min(count, 11)  # Each agent runs all checks.
         zones = ["example.org", *(f"z{i}.example" for i in range(1, zone_count))]
-        templates = [self.make_template() for _ in range(self.pick({1: 3, 2: 2, 4: 2}))]
+        templates = [self.make_template() for _ in range(self.weighted_choice({1: 3, 2: 2, 4: 2}))]
         is_same_servers = self.chance(0.3)
         names = []
-        for index in range(count + self.pick({0: 3, 1: 4, 6: 1})):
+        for index in range(count + self.weighted_choice({0: 3, 1: 4, 6: 1})):
             template, zone = self.random.choice(templates), zones[index % zone_count]
             in_subzone = self.leftover.endswith("subzone") and zone == "example.org" and index < 4
             if self.leftover == "private-subzone":
@@ -184,35 +194,37 @@ class _Generator:
         return names
 
     def make_template(self) -> Name:
-        source = self.pick(SOURCE_WEIGHTS)
+        source = self.weighted_choice(SOURCE_WEIGHTS)
         checks = {"tcp": 2, "http": 2, "https": 1}
         if source == "static":
-            checks |= dict.fromkeys(BARE_CHECKS, 2) | {"none": 0.1}
+            checks |= dict.fromkeys(AUTO_CHECKS, 2) | {"none": 0.1}
             checks |= {} if self.agents else {"exec": 0.3}
             checks |= dict.fromkeys(SERVICE_CHECKS, 0.15)
         name = Name(
             "",
             (),
             source=source,
-            check=self.pick(checks),
+            check=self.weighted_choice(checks),
             empty_source=source in ("file", "nodes", "service") and self.chance(0.4),
-            existing=self.pick({"none": 4, "same": 6, "other": 0.7}),
-            existing_ttl=self.pick({60: 3, 300: 1, 301: 1, 3600: 2}),
-            ttl=self.pick({0: 4, 30: 1, 60: 2}),
-            interval=self.pick({0: 6, 5: 1}),
-            down_after=self.pick({0: 10, 5: 1, 20: 0.5}),
+            existing=self.weighted_choice({"none": 4, "same": 6, "other": 0.7}),
+            existing_ttl=self.weighted_choice({60: 3, 300: 1, 301: 1, 3600: 2}),
+            ttl=self.weighted_choice({0: 4, 30: 1, 60: 2}),
+            interval=self.weighted_choice({0: 6, 5: 1}),
+            down_after=self.weighted_choice({0: 10, 5: 1, 20: 0.5}),
         )
         if source != "cname":
-            policy = self.pick({"keep": 10, "all": 1, "fallback": 1, "none": 0.5})
-            name = replace(name, when_all_down=policy, min_published=self.pick({1: 12, 2: 1}))
+            policy = self.weighted_choice({"keep": 10, "all": 1, "fallback": 1, "none": 0.5})
+            name = replace(
+                name, when_all_down=policy, min_published=self.weighted_choice({1: 12, 2: 1})
+            )
         return self.with_servers(name)
 
     def with_servers(self, name: Name) -> Name:
-        count = min(len(self.servers), self.pick({1: 0.4, 2: 5, 3: 4, 4: 2}))
+        count = min(len(self.servers), self.weighted_choice({1: 0.4, 2: 5, 3: 4, 4: 2}))
         if len(self.servers) > 8 and name.source != "cname":
-            count = len(self.servers) - self.pick({0: 1, 1: 1})
+            count = len(self.servers) - self.weighted_choice({0: 1, 1: 1})
         chosen_servers = self.random.sample(self.servers, count)
-        has_priorities = name.source in PRIORITY_SOURCES and name.check not in BARE_CHECKS
+        has_priorities = name.source in PRIORITY_SOURCES and name.check not in AUTO_CHECKS
         primary_count = count - 1 if count > 1 and has_priorities and self.chance(0.3) else count
         servers, standby = (
             tuple(sorted(chosen_servers[:primary_count])),
@@ -230,7 +242,7 @@ class _Generator:
             if not is_eligible or (kind not in tables and len(tables) == TABLES_MAX):
                 result.append(name)
                 continue
-            (source_kind,) = source.choices([*DECLARING_SOURCES], [*DECLARING_SOURCES.values()])
+            (source_kind,) = source.choices([*NAME_SOURCE_WEIGHTS], [*NAME_SOURCE_WEIGHTS.values()])
             label, source_kind = tables.setdefault(kind, (f"t{len(tables)}", source_kind))
             moved_name = replace(name, label=f"{name.label}.{label}")
             if not result or source.random() < 0.8:
@@ -243,14 +255,16 @@ class _Generator:
     # ---------------------------------------------------------------------------------- steps
 
     def make_steps(self) -> Iterator[Step]:
-        themes = THEME_WEIGHTS | (CLUSTER_THEMES if self.members > 1 else {})
+        themes = THEME_WEIGHTS | (CLUSTER_THEME_WEIGHTS if self.members > 1 else {})
         themes |= {"site_failure": 3} if self.sites else {}
-        themes |= AGENT_THEMES if self.members + self.agents > 1 else {}
+        themes |= AGENT_THEME_WEIGHTS if self.members + self.agents > 1 else {}
         themes |= {"anchor_failure": 3, "offline_agents": 3} if self.has_anchors else {}
-        chosen_themes = [self.pick(themes) for _ in range(3)]
+        chosen_themes = [self.weighted_choice(themes) for _ in range(3)]
         if self.discovered_names:
-            chosen_themes[:2] = self.names_rng.choices([*NAME_THEMES], [*NAME_THEMES.values()], k=2)
-            chosen_themes.append(self.pick(themes))
+            chosen_themes[:2] = self.names_rng.choices(
+                [*NAME_THEME_WEIGHTS], [*NAME_THEME_WEIGHTS.values()], k=2
+            )
+            chosen_themes.append(self.weighted_choice(themes))
         name = self.name()
         if self.chance(0.1):
             yield self.fail(name, wait_s=0)
@@ -261,7 +275,7 @@ class _Generator:
             yield Step("start", wait=self.random.choice([0.5, 3, 7, 8, 9]))
             yield self.fail(name)
         else:
-            yield Step("start", wait=self.pick({None: 3, 25: 1}))
+            yield Step("start", wait=self.weighted_choice({None: 3, 25: 1}))
         for _ in range(
             2 if len(self.names) > 30 or self.members > 1 else self.random.randint(2, 3)
         ):
@@ -277,10 +291,10 @@ class _Generator:
 
     def pause_s(self) -> float | None:
         """Return a wait that often lets the next step overlap with the reaction to this one."""
-        return self.pick({None: 6, 0: 1, 0.1: 1, 1.1: 1, 3: 1, 12: 0.5})
+        return self.weighted_choice({None: 6, 0: 1, 0.1: 1, 1.1: 1, 3: 1, 12: 0.5})
 
     def fail(self, name: Name, wait_s: float | None = None) -> Step:
-        fault = self.pick({"refused": 5, "timeout": 2, "error": 1})
+        fault = self.weighted_choice({"refused": 5, "timeout": 2, "error": 1})
         return Step("fail", self.server(name), how=fault, wait=wait_s)
 
     def failure(self, name: Name) -> Iterator[Step]:
@@ -291,22 +305,22 @@ class _Generator:
     def all_down(self, name: Name) -> Iterator[Step]:
         servers = [*name.servers, *name.standby][:5]
         for server in servers:
-            yield Step("fail", server, how="refused", wait=self.pick({0: 3, 4: 1}))
-        yield Step("wait", wait=self.pick({None: 1, 8: 1}))
+            yield Step("fail", server, how="refused", wait=self.weighted_choice({0: 3, 4: 1}))
+        yield Step("wait", wait=self.weighted_choice({None: 1, 8: 1}))
         for server in self.random.sample(servers, len(servers)):
             yield Step("recover", server, wait=self.pause_s())
 
     def site_failure(self, name: Name) -> Iterator[Step]:
         site = self.server(name) % self.sites
         servers = [server for server in self.servers if server % self.sites == site]
-        fault = self.pick({"refused": 1, "timeout": 1})
+        fault = self.weighted_choice({"refused": 1, "timeout": 1})
         yield from (Step("fail", server, how=fault, wait=0) for server in servers)
         yield Step("wait")
         yield from (Step("recover", server, wait=0) for server in servers)
         yield Step("wait", wait=self.pause_s())
 
     def override(self, name: Name) -> Iterator[Step]:
-        action = self.pick({"drain": 5, "force-down": 1, "force-up": 1, "pause": 1})
+        action = self.weighted_choice({"drain": 5, "force-down": 1, "force-up": 1, "pause": 1})
         if name.source == "nodes" and self.chance(0.7):
             action = "cordon"
         server = self.server(name)
@@ -318,24 +332,30 @@ class _Generator:
     def maintenance(self, name: Name) -> Iterator[Step]:
         """Take a server out, and change its check or its listing before it is cleared."""
         server, fqdn = self.server(name), name.fqdn
-        kind = self.pick({"drain": 8, "force-down": 2, "force-up": 1})
+        kind = self.weighted_choice({"drain": 8, "force-down": 2, "force-up": 1})
         selector_weights = {"": 4, "lb": 1.5, "url": 1, "port": 1}
         if self.sites and kind != "force-up":
             selector_weights |= {"site": 2, "site-lb": 1}
-        selector = self.pick(selector_weights)
+        selector = self.weighted_choice(selector_weights)
         if self.chance(0.3):
             yield Step("edit_check", server, fqdn, wait=self.pause_s())
         yield Step("override", server, fqdn, kind, self.pause_s(), select=selector)
         if self.chance(0.6):
-            yield Step("drain_wait", server, fqdn, wait=self.pick({0: 2, 5: 1}), select=selector)
+            yield Step(
+                "drain_wait", server, fqdn, wait=self.weighted_choice({0: 2, 5: 1}), select=selector
+            )
         for _ in range(self.random.randint(1, 2)):
-            match self.pick({"edit": 4, "remove": 4, "other": 3}):
+            match self.weighted_choice({"edit": 4, "remove": 4, "other": 3}):
                 case "edit":
-                    yield Step("edit_check", server, fqdn, wait=self.pick({1.1: 1, 25: 3}))
+                    yield Step(
+                        "edit_check", server, fqdn, wait=self.weighted_choice({1.1: 1, 25: 3})
+                    )
                 case "remove":
-                    yield Step("replace", server, fqdn, wait=self.pick({1.1: 1, 12: 2}))
+                    yield Step("replace", server, fqdn, wait=self.weighted_choice({1.1: 1, 12: 2}))
                     if self.chance(0.6):
-                        yield Step("restore", server, fqdn, self.pick({"": 1, "edited": 2}), 25)
+                        yield Step(
+                            "restore", server, fqdn, self.weighted_choice({"": 1, "edited": 2}), 25
+                        )
                 case _:
                     themes = [self.failure, self.reload, self.restart, self.others_down]
                     yield from self.random.choice(themes)(name)
@@ -347,7 +367,7 @@ class _Generator:
 
     def others_down(self, name: Name) -> Iterator[Step]:
         """Fail each server that has no override, so that only a last resort is left."""
-        yield Step("fail_others", target=name.fqdn, wait=self.pick({12: 1, 50: 2}))
+        yield Step("fail_others", target=name.fqdn, wait=self.weighted_choice({12: 1, 50: 2}))
         for server in [*name.servers, *name.standby][:5]:
             yield Step("recover", server, wait=0)
 
@@ -374,8 +394,8 @@ class _Generator:
     def restart(self, name: Name) -> Iterator[Step]:
         if self.chance(0.4):
             yield self.fail(name, self.random.choice([0, 0.06, 0.3, 1.1]))
-        member = self.pick({"leader": 3, "follower": 1})
-        yield Step("stop", target=member, how=self.pick({"term": 1, "kill": 1}), wait=0)
+        member = self.weighted_choice({"leader": 3, "follower": 1})
+        yield Step("stop", target=member, how=self.weighted_choice({"term": 1, "kill": 1}), wait=0)
         if self.chance(0.4):
             yield Step("recover", self.server(name), wait=0)
         yield Step("start", wait=self.pause_s())
@@ -383,20 +403,22 @@ class _Generator:
 
     def provider_outage(self, name: Name) -> Iterator[Step]:
         zone = name.zone if self.chance(0.4) else ""
-        fault = self.pick({"down": 2, "hang": 2, "deny": 2, "error": 1})
-        yield Step("break", target=zone, how=fault, wait=self.pick({0: 2, 7: 1}))
-        yield self.fail(name, self.pick({None: 2, 3: 1, 15: 1}))
+        fault = self.weighted_choice({"down": 2, "hang": 2, "deny": 2, "error": 1})
+        yield Step("break", target=zone, how=fault, wait=self.weighted_choice({0: 2, 7: 1}))
+        yield self.fail(name, self.weighted_choice({None: 2, 3: 1, 15: 1}))
         if self.chance(0.3):
             yield from self.random.choice([self.failure, self.restart])(self.name())
         yield Step("repair")
 
     def one_error(self, name: Name) -> Iterator[Step]:
-        yield Step("glitch", how=self.pick({"deny": 2, "error": 1}), wait=0)
+        yield Step("glitch", how=self.weighted_choice({"deny": 2, "error": 1}), wait=0)
         yield self.fail(name)
 
     def refusal(self, name: Name) -> Iterator[Step]:
         new_server = next(self.new_servers)
-        yield Step("refuse", new_server, name.fqdn, self.pick({"": 1, "name": 1}), wait=0)
+        yield Step(
+            "refuse", new_server, name.fqdn, self.weighted_choice({"": 1, "name": 1}), wait=0
+        )
         for affected_name in dict.fromkeys([name, self.name()]):
             old_server = self.server(affected_name) if self.chance(0.4) else 0
             yield Step("replace", old_server, affected_name.fqdn, str(new_server), wait=0)
@@ -426,8 +448,11 @@ class _Generator:
         """Restart the servers one after another, while one of them fails for good."""
         failure = self.fail(name, wait_s=0)
         other_servers = [server for server in self.servers if server != failure.server][:6]
-        gap_s, fault = self.random.choice([1, 2, 4]), self.pick({"refused": 3, "error": 1})
-        for index, server in enumerate(other_servers * self.pick({1: 2, 2: 1})):
+        gap_s, fault = (
+            self.random.choice([1, 2, 4]),
+            self.weighted_choice({"refused": 3, "error": 1}),
+        )
+        for index, server in enumerate(other_servers * self.weighted_choice({1: 2, 2: 1})):
             yield Step("fail", server, how=fault, wait=gap_s)
             yield Step("recover", server, wait=0 if other_servers[1:] else gap_s)
             if not index:
@@ -441,7 +466,7 @@ class _Generator:
         yield Step("recover", failure.server, wait=self.pause_s())
 
     def external_edit(self, name: Name) -> Iterator[Step]:
-        edit_kind = self.pick({"foreign": 2, "remove": 2, "delete": 1})
+        edit_kind = self.weighted_choice({"foreign": 2, "remove": 2, "delete": 1})
         yield Step("edit", self.server(name), name.fqdn, edit_kind, self.random.choice([0, 1.1, 5]))
         if self.chance(0.7):
             yield self.fail(name, wait_s=15)
@@ -455,15 +480,20 @@ class _Generator:
             yield Step("agent_fault", target=agents.pop(), how="stop", wait=0)
         for agent in agents[: self.random.randint(1, len(agents) // 2 + 1)]:
             yield Step("agent_fault", server, agent, "blind", wait=0)
-        yield Step("wait", wait=self.pick({None: 1, 8: 1}))
+        yield Step("wait", wait=self.weighted_choice({None: 1, 8: 1}))
         yield from self.failure(name)
         yield Step("agents_recover", wait=self.pause_s())
 
     def offline_agents(self, name: Name) -> Iterator[Step]:
         agents = self.shuffled_agents()
         for agent in agents[: self.random.randint(1, len(agents) // 2 + 1)]:
-            yield Step("agent_fault", target=agent, how="offline", wait=self.pick({0: 2, 1.1: 1}))
-        yield self.fail(name, wait_s=self.pick({None: 1, 12: 2}))
+            yield Step(
+                "agent_fault",
+                target=agent,
+                how="offline",
+                wait=self.weighted_choice({0: 2, 1.1: 1}),
+            )
+        yield self.fail(name, wait_s=self.weighted_choice({None: 1, 12: 2}))
         yield Step("agents_recover")
 
     def shuffled_agents(self) -> list[str]:
@@ -471,8 +501,10 @@ class _Generator:
         return self.random.sample(agents, len(agents))
 
     def anchor_failure(self, name: Name) -> Iterator[Step]:
-        yield Step("fail", ANCHOR_SERVER, how=self.pick({"refused": 1, "timeout": 1}), wait=5)
-        yield self.fail(name, wait_s=self.pick({None: 1, 5: 3}))
+        yield Step(
+            "fail", ANCHOR_SERVER, how=self.weighted_choice({"refused": 1, "timeout": 1}), wait=5
+        )
+        yield self.fail(name, wait_s=self.weighted_choice({None: 1, 5: 3}))
         yield Step("recover", ANCHOR_SERVER)
 
     def rolling_restart(self, name: Name) -> Iterator[Step]:
@@ -492,9 +524,13 @@ class _Generator:
         yield Step("replace", old_server, name.fqdn, str(next(self.new_servers)), wait=3)
         yield Step("wait")
         if self.chance(0.4):
-            yield Step("transfer", target=self.pick({"": 1, "outdated": 2}), wait=self.pause_s())
+            yield Step(
+                "transfer", target=self.weighted_choice({"": 1, "outdated": 2}), wait=self.pause_s()
+            )
         else:
-            yield Step("stop", target="leader", how=self.pick({"term": 2, "kill": 1}), wait=3)
+            yield Step(
+                "stop", target="leader", how=self.weighted_choice({"term": 2, "kill": 1}), wait=3
+            )
             yield Step("start", wait=self.pause_s())
         yield self.fail(self.random.choice([name, self.names[-1]]))
         yield Step("roll_out")
@@ -504,13 +540,15 @@ class _Generator:
             yield Step("transfer", wait=self.pause_s())
             yield from self.failure(name)
             return
-        fault = self.pick({"term": 1, "kill": 2, "isolate": 1})
+        fault = self.weighted_choice({"term": 1, "kill": 2, "isolate": 1})
         yield Step("stop", target="leader", how=fault, wait=self.pause_s())
         yield from self.failure(name)
         yield Step("start", wait=self.pause_s())
 
     def cut(self, name: Name) -> Iterator[Step]:
-        yield Step("cut", how=self.pick({"down": 1, "hang": 1, "hang-writes": 1}), wait=0)
+        yield Step(
+            "cut", how=self.weighted_choice({"down": 1, "hang": 1, "hang-writes": 1}), wait=0
+        )
         yield (failure := self.fail(name))
         if self.chance(0.6):
             yield Step("stop", target="leader", how="term", wait=0)
@@ -535,9 +573,13 @@ class _Generator:
             yield self.fail(name)
         if is_paused := self.chance(0.2):
             yield Step("pause_all", wait=0)
-        yield Step("undeclare", target=name.fqdn, how=self.pick({"": 2, "most": 1}), wait=0)
+        yield Step(
+            "undeclare", target=name.fqdn, how=self.weighted_choice({"": 2, "most": 1}), wait=0
+        )
         if self.chance(0.3):
-            yield Step("stop", target="leader", how=self.pick({"term": 1, "kill": 1}), wait=0)
+            yield Step(
+                "stop", target="leader", how=self.weighted_choice({"term": 1, "kill": 1}), wait=0
+            )
             yield Step("start", wait=0)
         yield Step("wait", wait=self.random.choice([0, 5, self.delete_after + 15]))
         if is_paused:
@@ -548,7 +590,7 @@ class _Generator:
 
     def flawed(self, name: Name) -> Iterator[Step]:
         name = self.discovered_name(name)
-        flaw = self.pick({"empty": 3, "path": 2, "wildcard": 1, "marker": 1})
+        flaw = self.weighted_choice({"empty": 3, "path": 2, "wildcard": 1, "marker": 1})
         yield Step("spoil", target=name.fqdn, how=flaw, wait=self.pause_s())
         yield from self.failover_steps(name)
 
@@ -568,6 +610,6 @@ class _Generator:
     def unreadable(self, name: Name) -> Iterator[Step]:
         name = self.discovered_name(name)
         server = self.server(name) if self.chance(0.5) else 0
-        fault = self.pick({"deny": 1, "error": 1})
+        fault = self.weighted_choice({"deny": 1, "error": 1})
         yield Step("break_source", server, name.fqdn, fault, self.pause_s())
         yield from self.failover_steps(name)

@@ -16,7 +16,7 @@ from typing import Any
 from tests.generated.overrides import Override
 from tests.generated.scenario import (
     ANCHOR_SERVER,
-    BARE_CHECKS,
+    AUTO_CHECKS,
     HTTP_CHECKS,
     Name,
     Provider,
@@ -52,15 +52,15 @@ class Entry:
     priority: int
     site: str
     is_listed: bool = True
-    listed_changed: float = LONG_AGO
+    listing_changed_at: float = LONG_AGO
     is_cordoned: bool = False
-    cordon_changed: float = LONG_AGO
+    cordon_changed_at: float = LONG_AGO
     override: str = ""
     """drain, force-down, force-up or ""; see `GroundTruth.override_of`."""
-    override_changed: float = LONG_AGO
+    override_changed_at: float = LONG_AGO
     revision: int = 0
     """0 for the usual check; otherwise the number in its edited path or port."""
-    check_changed: float = LONG_AGO
+    check_changed_at: float = LONG_AGO
     """When dnslb certainly has the latest edit of the check."""
     has_passed: bool = False
     """Whether dnslb has certainly seen it pass; until then, a bare address is unknown, not down."""
@@ -75,7 +75,7 @@ class Balancer:
     is_declared: bool = True
     path: str = ""
     """The annotation ``dnslb/path`` of a discovered name's objects."""
-    flaw: str = ""
+    declaration_error: str = ""
     """What is wrong with those objects: an empty status, or an invalid path, wildcard or marker."""
 
     @property
@@ -84,7 +84,7 @@ class Balancer:
 
     @property
     def is_bare(self) -> bool:
-        return self.name.check in BARE_CHECKS
+        return self.name.check in AUTO_CHECKS
 
 
 @dataclass(eq=False)
@@ -148,7 +148,7 @@ class GroundTruth:
         """The standalone agents and the members of a cluster that do not report."""
         self.offline_agents: set[str] = set()
         """The agents that still report, but reach neither a server nor the anchor."""
-        self.blind_spots: set[tuple[str, int]] = set()
+        self.unreachable_pairs: set[tuple[str, int]] = set()
         """Each agent that cannot reach a server, with that server."""
         self.alert_logged_at = LONG_AGO
         """When a member last logged a new warning or critical alert."""
@@ -201,7 +201,7 @@ class GroundTruth:
         entry = balancer.entries.setdefault(
             server, self._entry(balancer.name, server, priority or 0)
         )
-        entry.is_listed, entry.listed_changed = priority is not None, self.now()
+        entry.is_listed, entry.listing_changed_at = priority is not None, self.now()
         if priority is not None:
             entry.has_passed = entry.is_cordoned = False
         self.update_overrides()
@@ -229,7 +229,7 @@ class GroundTruth:
             for entry in balancer.entries.values():
                 override = self.override_of(balancer, entry)
                 if (kind := override.kind if override else "") != entry.override:
-                    entry.override, entry.override_changed = kind, self.now()
+                    entry.override, entry.override_changed_at = kind, self.now()
                 if override and not entry.is_listed:
                     override.absent_from.add(fqdn)
         for target, override in self.overrides.items():
@@ -264,7 +264,7 @@ class GroundTruth:
             server.changed_at = self.now()
 
     def _results(self, server_id: int) -> list[bool | None]:
-        return [self.passes(check, server_id) for check in ("http", "tcp", "none")]
+        return [self.majority_result(check, server_id) for check in ("http", "tcp", "none")]
 
     def is_in_outdated_name(self, server_id: int) -> bool:
         """Return whether a server belongs to a name that the outdated member has differently."""
@@ -280,14 +280,14 @@ class GroundTruth:
 
     def state_for(self, agent: str, server: int) -> str:
         """Return a server's state as one agent sees it."""
-        is_cut_off = agent in self.offline_agents or (agent, server) in self.blind_spots
+        is_cut_off = agent in self.offline_agents or (agent, server) in self.unreachable_pairs
         return "timeout" if is_cut_off else self.servers[server].state
 
     def votes(self, check: str, server_id: int) -> list[bool | None]:
         server = self.servers[server_id]
         return [check_result(check, view) for view in server.views or (server.state,)]
 
-    def passes(self, check: str, server_id: int) -> bool | None:
+    def majority_result(self, check: str, server_id: int) -> bool | None:
         """Return the majority's result for a check of this kind; None if there is none."""
         server = self.servers[server_id]
         return _majority(check, server.views or (server.state,))

@@ -11,8 +11,8 @@ from xml.etree import ElementTree
 from xml.sax.saxutils import escape
 
 from tests.doubles.hosted import cloudflare, route53
-from tests.doubles.hosted.api import ZONE, Call, Rejected, Reply
-from tests.doubles.hosted.cloudflare_server import LimitedCloudflare
+from tests.doubles.hosted.api import ZONE, Call, CallRejected, Reply
+from tests.doubles.hosted.cloudflare_server import RateLimitedCloudflare
 from tests.generated.ground_truth import GroundTruth, ProviderFaults
 from tests.generated.name_servers import ADDRESS_TYPES, RRsets, Zone
 from tests.generated.network import Socket
@@ -52,7 +52,7 @@ class HostedService:
             return b""
         try:
             reply = self.errors[effect] if effect else self.handle(call)
-        except Rejected as rejection:
+        except CallRejected as rejection:
             reply = rejection.reply
         body = (reply.body if isinstance(reply.body, str) else json.dumps(reply.body)).encode()
         headers = {**reply.headers, "Content-Length": len(body)}
@@ -85,11 +85,11 @@ class Cloudflare(HostedService):
         super().__init__(truth, provider)
         servers = [f"ns1.{HOSTS_ZONE}", f"ns2.{HOSTS_ZONE}"]
         zone_json = {"id": cloudflare.ZONE_ID, "name": ZONE, "name_servers": servers}
-        self._api = LimitedCloudflare(zones=[zone_json], clock=truth.now)
+        self._api = RateLimitedCloudflare(zones=[zone_json], clock=truth.now)
         self._zone = zone
-        self.follow_edit({}, zone.rrsets)
+        self.sync_from_zone({}, zone.rrsets)
 
-    def follow_edit(self, old: RRsets, new: RRsets) -> None:
+    def sync_from_zone(self, old: RRsets, new: RRsets) -> None:
         """Apply a change that was made to the `Zone` instead of through the API."""
         for key in sorted(old.keys() | new):
             if key[1] in ADDRESS_TYPES and old.get(key) != new.get(key):

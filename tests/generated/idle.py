@@ -25,18 +25,18 @@ from tests.generated.network import MEMBER
 from tests.generated.scenario import Name, Scenario
 from tests.generated.simulation import Simulation, patched_io
 
-SETTLE_S, MEASURED_S = 45.0, 30.0
+SETTLE_S, MEASUREMENT_S = 45.0, 30.0
 NAMES = tuple(
     Name(f"www{n}", tuple(range(11 * n + 1, 11 * n + 12)), check="http") for n in range(6)
 )
 
 
-class Activity(trio.abc.Instrument):
+class ActivityRecorder(trio.abc.Instrument):
     """Records, by member, when its tasks ran and how often its controller was woken by a timer."""
 
     def __init__(self) -> None:
         self.step_times: defaultdict[str, list[float]] = defaultdict(list)
-        self.deadlines: Counter[str] = Counter()
+        self.wakeup_counts: Counter[str] = Counter()
         self._deadline_event = event_loop.DeadlineReached
 
     def before_task_step(self, task: trio.lowlevel.Task) -> None:
@@ -44,7 +44,7 @@ class Activity(trio.abc.Instrument):
             self.step_times[member].append(trio.current_time())
 
     def deadline_reached(self) -> object:
-        self.deadlines[MEMBER.get()] += 1
+        self.wakeup_counts[MEMBER.get()] += 1
         return self._deadline_event()
 
     def rates(self, member: str, stall_period_s: float) -> dict[str, float]:
@@ -54,15 +54,15 @@ class Activity(trio.abc.Instrument):
         counts = {
             "wake_ups": len(times) + stall_ticks,
             "task_steps": len(self.step_times[member]),
-            "controller_deadlines": self.deadlines[member],
+            "controller_deadlines": self.wakeup_counts[member],
         }
-        return {name: round(count / MEASURED_S, 2) for name, count in counts.items()}
+        return {name: round(count / MEASUREMENT_S, 2) for name, count in counts.items()}
 
 
 async def measure(simulation: Simulation) -> list[dict[str, float]]:
     trio.socket.set_custom_socket_factory(simulation.network)
     trio.socket.set_custom_hostname_resolver(simulation)
-    activity, (provider,) = Activity(), simulation.scenario.providers
+    activity, (provider,) = ActivityRecorder(), simulation.scenario.providers
     async with trio.open_nursery() as simulation.nursery:
         await simulation.apply_truth()
         for member in simulation.members:
@@ -71,7 +71,7 @@ async def measure(simulation: Simulation) -> list[dict[str, float]]:
         assert all(len(simulation.served(name.fqdn, provider)[0]) == 11 for name in NAMES)
         trio.lowlevel.add_instrument(activity)
         with mock.patch.object(event_loop, "DeadlineReached", activity.deadline_reached):
-            await trio.sleep(MEASURED_S)
+            await trio.sleep(MEASUREMENT_S)
         trio.lowlevel.remove_instrument(activity)
         simulation.nursery.cancel_scope.cancel()
     return [

@@ -8,7 +8,7 @@ from __future__ import annotations
 import sys
 
 from dnslb.decide.state.undeclared_names import Tombstone
-from tests.generated.page_mutations import Mutation, count_survivors
+from tests.generated.page_mutations import Mutation, count_undetected
 from tests.generated.scenario import Name, Scenario, Step
 
 _ADMISSION_MODULE = "dnslb.model.balancers.name_admission"
@@ -49,4 +49,4 @@ MUTATIONS = {
 }
 
 if __name__ == "__main__":
-    sys.exit(count_survivors(SCENARIO, MUTATIONS))
+    sys.exit(count_undetected(SCENARIO, MUTATIONS))

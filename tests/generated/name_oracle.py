@@ -63,7 +63,9 @@ class NameOracle:
                     release.shrinks_until = (
                         now + lag_s + oracle.write_times_for(copy, is_urgent=False).write_s
                     )
-                    if not all(self._truth.passes("http", n) for n in copy.balancer.entries):
+                    if not all(
+                        self._truth.majority_result("http", n) for n in copy.balancer.entries
+                    ):
                         oracle.obstacles.note(Obstacle.NONE_HEALTHY, copy)
 
     def on_approving(self, copies: Collection[ProviderCopy]) -> None:
@@ -123,7 +125,7 @@ class NameOracle:
                 return True
         return False
 
-    def judge_checks(self) -> None:
+    def verify_checks(self) -> None:
         """Require that each name has been checked as its Kubernetes objects now declare."""
         for fqdn, balancer in self._truth.balancers.items():
             has_objects = entries_by_kind(balancer).keys() - {"targets"}

@@ -228,7 +228,7 @@ class NameServer:
         return self._flag | rcode, [], _record_wires(zone, "SOA", *rrsets[zone, "SOA"])
 
 
-class Primary(NameServer):
+class PrimaryServer(NameServer):
     """The server that the provider ``bind`` updates, with injected faults."""
 
     def __init__(self, truth: GroundTruth, provider: Provider, zones: Mapping[str, Zone]) -> None:

@@ -11,7 +11,7 @@ from tests.generated.name_oracle import NameOracle
 from tests.generated.scenario import HTTP_CHECKS, Step
 
 if TYPE_CHECKING:
-    from tests.generated.runner import Runner
+    from tests.generated.runner import ScenarioRunner
 
 SOURCE_RETRY_S = 15
 """The longest time between two attempts to read a Kubernetes source."""
@@ -20,7 +20,7 @@ SOURCE_RETRY_S = 15
 class NameSteps:
     """Each public method that takes a `Step` performs the action with its name."""
 
-    def __init__(self, runner: Runner) -> None:
+    def __init__(self, runner: ScenarioRunner) -> None:
         self._runner, self._truth = runner, runner.truth
         self.oracle = NameOracle(runner.oracle)
         self.undeclared_lbs: dict[str, Balancer] = {}
@@ -41,7 +41,7 @@ class NameSteps:
         if not (balancer and balancer.name.is_discovered and await self._runner.wait_until_ready()):
             return None
         await self.repair_declarations()
-        known_from = self._runner.drains.known_from
+        known_from = self._runner.drain_steps.known_from
         table = self._table(balancer.name.domain)
         known_at = max(known_from(lb, entry) for lb in table for entry in lb.entries.values())
         await self._advance(known_at - self._truth.now())
@@ -52,7 +52,7 @@ class NameSteps:
     def note_declared(self, fqdn: str) -> None:
         """Note that a name's sources begin to list it, which dnslb sees in any order."""
         for entry in self._truth.balancers[fqdn].listed_entries:
-            entry.listed_changed = self._truth.now()
+            entry.listing_changed_at = self._truth.now()
 
     async def undeclare(self, step: Step) -> None:
         """Remove a name from all sources, or all but one name of its table."""
@@ -105,7 +105,7 @@ class NameSteps:
         if (balancer := await self._find_stored(step)) and balancer.name.check in HTTP_CHECKS:
             kinds = entries_by_kind(balancer)
             if entries := [entry for kind in kinds.keys() - {"targets"} for entry in kinds[kind]]:
-                balancer.path = f"/v{self._runner.drains.revise(balancer, entries)}"
+                balancer.path = f"/v{self._runner.drain_steps.revise(balancer, entries)}"
 
     # -------------------------------------------------------------- what must not change anything
 
@@ -113,7 +113,9 @@ class NameSteps:
         """Empty the status of a name's objects, or make them invalid."""
         if balancer := await self._find_stored(step):
             has_path = balancer.name.check in HTTP_CHECKS
-            balancer.flaw = "wildcard" if step.how == "path" and not has_path else step.how
+            balancer.declaration_error = (
+                "wildcard" if step.how == "path" and not has_path else step.how
+            )
 
     async def intrude(self, step: Step) -> None:
         """Declare taken and forbidden names from a rival namespace, or names beyond the limit."""
@@ -148,10 +150,10 @@ class NameSteps:
         truth = self._truth
         if step is not None:
             await self.resume_all(step)
-        flawed_lbs = [lb for lb in truth.balancers.values() if lb.flaw]
+        flawed_lbs = [lb for lb in truth.balancers.values() if lb.declaration_error]
         if flawed_lbs or truth.intruders or truth.source_faults:
             has_backed_off = any(kind != "targets" for _, kind in truth.source_faults)
             for balancer in flawed_lbs:
-                balancer.flaw = ""
+                balancer.declaration_error = ""
             truth.intruders, truth.source_faults = {}, {}
             await self._advance(SLACK_S + (SOURCE_RETRY_S if has_backed_off else 1))

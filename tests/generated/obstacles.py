@@ -11,14 +11,14 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 
-from tests.generated.expectations import SLACK_S, SOURCE_LAG_S, Bounds
+from tests.generated.expectations import SLACK_S, SOURCE_LAG_S, PublicationBounds
 from tests.generated.ground_truth import LONG_AGO, NEVER, Entry, GroundTruth, ProviderCopy
 from tests.generated.scenario import Provider
 
 RETRY_S_MAX, REFUSAL_RETRY_S_MAX, FIRST_RETRY_S_MAX = 65, 310, 15
-ALERT_END_S = 40
+ALERT_RESOLVE_S = 40
 """How long an alert may outlast its cause."""
-GUARDED_MIN = 10
+GUARD_ADDRESSES_MIN = 10
 """The fewest addresses to which the default limit of 50% applies."""
 GUARD_WINDOW_S = 60 + 15
 """The guard's default window, plus the time in which dnslb may not know that a write succeeded."""
@@ -78,13 +78,13 @@ class Obstacles:
     def __init__(self, truth: GroundTruth) -> None:
         self._truth = truth
         self.by_copy: defaultdict[ProviderCopy, Exemptions] = defaultdict(Exemptions)
-        self._fault_began: dict[Provider, float] = {}
+        self._fault_started_at: dict[Provider, float] = {}
 
     def note(self, obstacle: Obstacle, copy: ProviderCopy, for_s: float = 0) -> None:
         """Note that an obstacle justifies its alerts about a name, now and for this long."""
         alerts_until, deadline = (
             self.by_copy[copy].alerts_until,
-            self._truth.now() + for_s + ALERT_END_S,
+            self._truth.now() + for_s + ALERT_RESOLVE_S,
         )
         alerts_until[obstacle] = max(alerts_until.get(obstacle, LONG_AGO), deadline)
 
@@ -112,20 +112,20 @@ class Obstacles:
 
     # ---------------------------------------------------------------------------------- providers
 
-    def note_provider_faults(self, all_bounds: Mapping[str, Bounds]) -> None:
+    def note_provider_faults(self, all_bounds: Mapping[str, PublicationBounds]) -> None:
         now = self._truth.now()
         for provider in self._truth.scenario.providers:
             faults = self._truth.faults[provider]
             is_faulty = faults.outage or faults.refused_names
-            began_at = min(self._fault_began.get(provider, NEVER), now) if is_faulty else NEVER
-            self._fault_began[provider] = began_at
+            began_at = min(self._fault_started_at.get(provider, NEVER), now) if is_faulty else NEVER
+            self._fault_started_at[provider] = began_at
         for copy in self._truth.all_copies:
-            self._note_faults(copy, all_bounds.get(copy.name.fqdn) or Bounds())
+            self._note_faults(copy, all_bounds.get(copy.name.fqdn) or PublicationBounds())
 
-    def _note_faults(self, copy: ProviderCopy, bounds: Bounds) -> None:
+    def _note_faults(self, copy: ProviderCopy, bounds: PublicationBounds) -> None:
         now, name, exemptions = self._truth.now(), copy.name, self.by_copy[copy]
         faults = self._truth.faults[copy.provider]
-        back_off_s = FIRST_RETRY_S_MAX + 2 * (now - self._fault_began[copy.provider])
+        back_off_s = FIRST_RETRY_S_MAX + 2 * (now - self._fault_started_at[copy.provider])
         outage = faults.outage if faults.outage_zone in ("", name.zone) else ""
         if outage == "deny" or name.fqdn in faults.refused_names:
             exemptions.refused_at = now
@@ -147,7 +147,7 @@ class Obstacles:
 
     def note_guard(
         self,
-        all_bounds: Mapping[str, Bounds],
+        all_bounds: Mapping[str, PublicationBounds],
         published_values: Mapping[ProviderCopy, set[str]],
         published_at: Mapping[ProviderCopy, Mapping[str, float]],
     ) -> None:
@@ -197,7 +197,7 @@ class Obstacles:
             self.by_copy[copy].in_dns_at.get(value, LONG_AGO) > self._truth.now() - GUARD_WINDOW_S
         )
 
-    def _has_shrunk(self, copy: ProviderCopy, bounds: Bounds) -> bool:
+    def _has_shrunk(self, copy: ProviderCopy, bounds: PublicationBounds) -> bool:
         """Return whether a source has just dropped more addresses than its name has healthy."""
         entries, now = copy.balancer.entries.values(), self._truth.now()
         dropped_count = sum(
@@ -208,7 +208,7 @@ class Obstacles:
 
     def _is_mass_failure(
         self,
-        all_bounds: Mapping[str, Bounds],
+        all_bounds: Mapping[str, PublicationBounds],
         published_at: Mapping[ProviderCopy, Mapping[str, float]],
     ) -> bool:
         """Return whether more addresses have just failed than were, and still are, serving."""
@@ -216,7 +216,7 @@ class Obstacles:
         known_endpoints = {
             (copy.name.fqdn, v) for copy in published_at for v in self.by_copy[copy].in_dns_at
         }
-        if not truth.scenario.guard or len(known_endpoints) < GUARDED_MIN:
+        if not truth.scenario.guard or len(known_endpoints) < GUARD_ADDRESSES_MIN:
             return False
         lost_entries: dict[tuple[str, str], Entry] = {}
         serving_since: dict[tuple[str, str], float] = {}
@@ -230,7 +230,9 @@ class Obstacles:
                 if all_bounds[fqdn].required_from.get(entry.value, NEVER) <= now - 1:
                     serving_since[key] = max(serving_since.get(key, LONG_AGO), times[entry.value])
                 elif server.failures or not (entry.is_listed and _is_drained(entry)):
-                    failure_start = min(failure_start, max(server.changed_at, entry.listed_changed))
+                    failure_start = min(
+                        failure_start, max(server.changed_at, entry.listing_changed_at)
+                    )
                     if self._is_recent(copy, entry.value):
                         lost_entries[key] = entry
         sites = {entry.site for lb in truth.balancers.values() for entry in lb.listed_entries}
@@ -238,7 +240,7 @@ class Obstacles:
         if len(failed_sites) == 1 < len(sites) and "" not in failed_sites:
             return False
         return len(lost_entries) > max(
-            GUARDED_MIN / 2, sum(time <= failure_start for time in serving_since.values())
+            GUARD_ADDRESSES_MIN / 2, sum(time <= failure_start for time in serving_since.values())
         )
 
     def _standbys_in_failback(
@@ -247,12 +249,14 @@ class Obstacles:
         """Return the healthy standbys that leave for a primary that failed and has recovered."""
         truth, check = self._truth, copy.name.check
         healthy_entries = [
-            entry for entry in copy.balancer.listed_entries if truth.passes(check, entry.server)
+            entry
+            for entry in copy.balancer.listed_entries
+            if truth.majority_result(check, entry.server)
         ]
         has_recovered = any(
             entry.value in published_at and truth.servers[entry.server].failures
             for entry in healthy_entries
-            if not (entry.priority or entry.override_changed > LONG_AGO)
+            if not (entry.priority or entry.override_changed_at > LONG_AGO)
         )
         return {entry.value for entry in healthy_entries if entry.priority and has_recovered}
 

@@ -12,13 +12,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
-from tests.generated.expectations import SLACK_S, SOURCE_LAG_S, Bounds, Expectations
+from tests.generated.expectations import SLACK_S, SOURCE_LAG_S, Expectations, PublicationBounds
 from tests.generated.ground_truth import LONG_AGO, NEVER, GroundTruth, ProviderCopy
 from tests.generated.obstacles import Obstacle, Obstacles
 from tests.generated.scenario import HOSTED_PROVIDERS, Provider, record_type
 from tests.generated.write_times import Backlog, WriteTimes, write_times
 
-GUARANTEE_S = 30
+FAILOVER_DEADLINE_S = 30
 STALE_WRITE_S = 12
 """How long a write may be under way after the facts that caused it have changed.
 
@@ -30,9 +30,9 @@ PRIMARY_WAIT_S = 10
 """How long a new name waits for a source that may provide a primary. Row: "a standby waits"."""
 REFUSED_ADDITION_S = 30
 """A first publication backs off after one refusal. Row: "the provider refuses"."""
-RESTORED_S, REMOVED_WATCH_S = 22, 600
+REWITHDRAWAL_S, REMOVED_WATCH_S = 22, 600
 """Row: "another tool puts a withdrawn address back"."""
-ZONE_READ_S = 310
+ZONE_READ_INTERVAL_S = 310
 """The next ``zone-sync-interval-download``. Row: "another tool makes any other edit"."""
 
 ServedLookup = Callable[[str, Provider], tuple[set[str], set[str]]]
@@ -72,7 +72,7 @@ class Oracle:
         self._served_values = served_values
         self.expected = Expectations(truth)
         self.obstacles = Obstacles(truth)
-        self.bounds: dict[str, Bounds] = {}
+        self.bounds: dict[str, PublicationBounds] = {}
         self.is_running = False
         self.is_settled = False
         """Whether the last `judge` found nothing that is worth waiting for."""
@@ -87,7 +87,7 @@ class Oracle:
         self._histories: dict[ProviderCopy, History] = {}
         self._withdrawals: dict[Provider, set[ProviderCopy]] = {}
         """The names with a failed or drained address since there last was none."""
-        self._times: dict[tuple[Provider, bool], WriteTimes] = {}
+        self._write_times: dict[tuple[Provider, bool], WriteTimes] = {}
 
     def served_values(self, copy: ProviderCopy) -> tuple[set[str], set[str]]:
         return self._served_values(copy.name.fqdn, copy.provider)
@@ -146,7 +146,9 @@ class Oracle:
             (self._watched_from(copy, v) for v in new_values - old_values), default=NEVER
         )
         reads_s = len(copy.provider.zones) if copy.provider.kind in HOSTED_PROVIDERS else 0
-        noticed_by = min(max(now, watched_from) + max(RESTORED_S, reads_s), now + ZONE_READ_S)
+        noticed_by = min(
+            max(now, watched_from) + max(REWITHDRAWAL_S, reads_s), now + ZONE_READ_INTERVAL_S
+        )
         history.noticed_by |= dict.fromkeys(old_values ^ new_values, noticed_by)
         # dnslb owns RRsets, not names, and gives up those that it deletes.
         # Row: "the record is unmanaged".
@@ -159,7 +161,7 @@ class Oracle:
         if any(entry.value == value for entry in copy.balancer.listed_entries):
             return bounds.down_from.get(value, NEVER)
         watched_until = self.history(copy).withdrawn_at.get(value, LONG_AGO) + REMOVED_WATCH_S
-        is_recent = self.truth.now() + RESTORED_S < watched_until
+        is_recent = self.truth.now() + REWITHDRAWAL_S < watched_until
         return bounds.forbidden_from.get(value, NEVER) if is_recent else NEVER
 
     def on_sync(self) -> None:
@@ -198,7 +200,7 @@ class Oracle:
 
     # -------------------------------------------------------------------------------------- times
 
-    def _update_times(self, published_values: dict[ProviderCopy, set[str]]) -> None:
+    def _update_write_times(self, published_values: dict[ProviderCopy, set[str]]) -> None:
         for provider in self.scenario.providers:
             copies = [copy for copy in published_values if copy.provider == provider]
             urgent_copies = {
@@ -210,7 +212,9 @@ class Oracle:
             self._withdrawals[provider] = urgent_copies
             for is_urgent, backlog_copies in ((True, urgent_copies), (False, copies)):
                 backlog = Backlog.of(backlog_copies)
-                self._times[provider, is_urgent] = write_times(self.scenario, provider, backlog)
+                self._write_times[provider, is_urgent] = write_times(
+                    self.scenario, provider, backlog
+                )
 
     def _is_urgent(self, copy: ProviderCopy, value: str) -> bool:
         """Return whether an address is failing or drained, so that its withdrawal goes first."""
@@ -221,7 +225,7 @@ class Oracle:
         )
 
     def write_times_for(self, copy: ProviderCopy, *, is_urgent: bool) -> WriteTimes:
-        return self._times[copy.provider, is_urgent]
+        return self._write_times[copy.provider, is_urgent]
 
     def leads_from(self, copy: ProviderCopy, *, is_urgent: bool) -> float:
         """Return when the leader may certainly write to a name's zone."""
@@ -235,7 +239,7 @@ class Oracle:
     # ---------------------------------------------------------------------------------- obstacles
 
     def _note_obstacles(
-        self, copy: ProviderCopy, bounds: Bounds, published_values: set[str]
+        self, copy: ProviderCopy, bounds: PublicationBounds, published_values: set[str]
     ) -> None:
         truth, balancer, obstacles = self.truth, copy.balancer, self.obstacles
         usable_from = bounds.usable_from
@@ -243,7 +247,9 @@ class Oracle:
             # The member with the old file judges the name without its new endpoints.
             # Row: "the leader's configuration is not the active one".
             initial_values = (
-                entry.value for entry in balancer.listed_entries if entry.listed_changed == LONG_AGO
+                entry.value
+                for entry in balancer.listed_entries
+                if entry.listing_changed_at == LONG_AGO
             )
             usable_from = min(
                 (bounds.required_from.get(value, NEVER) for value in initial_values), default=NEVER
@@ -267,21 +273,21 @@ class Oracle:
             if not entry.has_passed
         ):
             obstacles.note(Obstacle.NEVER_PASSED, copy)
-        is_starting = truth.now() < self.leads_from(copy, is_urgent=True) + GUARANTEE_S
+        is_starting = truth.now() < self.leads_from(copy, is_urgent=True) + FAILOVER_DEADLINE_S
         takeover_s, write_s = self.write_times_for(copy, is_urgent=True)
-        is_slow = write_s + takeover_s * is_starting > GUARANTEE_S
+        is_slow = write_s + takeover_s * is_starting > FAILOVER_DEADLINE_S
         if is_slow and any(self._is_urgent(copy, value) for value in published_values):
             obstacles.note(Obstacle.SLOW_CALLS, copy)
 
     def _note_ownership(
-        self, copy: ProviderCopy, published_values: set[str], bounds: Bounds
+        self, copy: ProviderCopy, published_values: set[str], bounds: PublicationBounds
     ) -> None:
         """An existing record is adopted if it matched while every endpoint's health was known."""
         truth, name, history = self.truth, copy.name, self.history(copy)
         if history.ownership == "managed":
             return
         now = truth.now()
-        is_known = all(truth.passes("http", server) for server in copy.balancer.entries)
+        is_known = all(truth.majority_result("http", server) for server in copy.balancer.entries)
         is_certain = max(bounds.certain_from, self.expected.ready_from) < now
         if not (is_known and is_certain and _is_ideal(copy, published_values, bounds)):
             history.matches_since = NEVER
@@ -303,7 +309,7 @@ class Oracle:
         published_values = {
             copy: self.served_values(copy)[0] for copy in self.truth.copies.values()
         }
-        self._update_times(published_values)
+        self._update_write_times(published_values)
         self.obstacles.note_provider_faults(self.bounds)
         published_at = {copy: self.history(copy).published_at for copy in published_values}
         self.obstacles.note_guard(self.bounds, published_values, published_at)
@@ -319,10 +325,10 @@ class Oracle:
                 and copy.balancer.is_declared
                 and not _is_ideal(copy, values, bounds)
             ):
-                self._judge_records(copy, bounds, values)
+                self._check_records(copy, bounds, values)
 
-    def _judge_records(
-        self, copy: ProviderCopy, bounds: Bounds, published_values: set[str]
+    def _check_records(
+        self, copy: ProviderCopy, bounds: PublicationBounds, published_values: set[str]
     ) -> None:
         now, history, exemptions = (
             self.truth.now(),
@@ -354,7 +360,7 @@ class Oracle:
                 self.is_settled &= exemptions.blocked_at == now
 
     def _has_to_stay(
-        self, copy: ProviderCopy, bounds: Bounds, published_values: set[str], value: str
+        self, copy: ProviderCopy, bounds: PublicationBounds, published_values: set[str], value: str
     ) -> bool:
         """Return whether the guard holds an address, or all of its replacements are refused.
 
@@ -410,7 +416,7 @@ class Oracle:
         write_s = self.write_times_for(copy, is_urgent=is_urgent).write_s
         return max(start_times) + write_s + handover_s + self.patience_s
 
-    def judge_ttl(self, copy: ProviderCopy, ttls: set[int]) -> None:
+    def check_ttl(self, copy: ProviderCopy, ttls: set[int]) -> None:
         """Check a name's TTL after everything has recovered."""
         expected = max(copy.name.ttl, 60 if copy.provider.kind == "cloudflare" else 0)
         if copy.name.ttl and ttls - {expected}:
@@ -421,7 +427,7 @@ def format_values(values: set[str]) -> str:
     return str(sorted(values)) if len(values) < 9 else f"{len(values)} addresses"
 
 
-def _is_ideal(copy: ProviderCopy, published_values: set[str], bounds: Bounds) -> bool:
+def _is_ideal(copy: ProviderCopy, published_values: set[str], bounds: PublicationBounds) -> bool:
     is_one_target = (
         copy.name.source == "cname"
         and bool(published_values)

@@ -45,7 +45,7 @@ def _any_open_incident(log: IncidentLog, *_: object) -> object:
 
 MUTATIONS = {
     "a failed delivery is retried late": Mutation(
-        f"{_NOTIFY}.notifier._PAGE_BACKOFF", Backoff(first_s=300, max_s=300), "silent: no page"
+        f"{_NOTIFY}.notifier._PAGE_BACKOFF", Backoff(initial_s=300, max_s=300), "silent: no page"
     ),
     "a new cause joins any open incident": Mutation(
         f"{_NOTIFY}.incidents.IncidentLog._incident_of_cause", _any_open_incident, "silent: no page"
@@ -58,7 +58,7 @@ MUTATIONS = {
 }
 
 
-def count_survivors(scenario: Scenario, mutations: dict[str, Mutation]) -> int:
+def count_undetected(scenario: Scenario, mutations: dict[str, Mutation]) -> int:
     """Run a scenario unchanged and with each mutation, and count those that go undetected."""
     simulation.run(scenario)
     survivors = 0
@@ -75,4 +75,4 @@ def count_survivors(scenario: Scenario, mutations: dict[str, Mutation]) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(count_survivors(SCENARIO, MUTATIONS))
+    sys.exit(count_undetected(SCENARIO, MUTATIONS))

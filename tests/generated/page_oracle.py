@@ -25,10 +25,10 @@ from tests.generated.oracle import Oracle, Violation
 
 HOLD_DOWN_S, PAGE_S, RESOLVE_S, START_S, RETRY_S_MAX = 10, 30, 60, 120, 300
 """The limits in the manual."""
-POLL_S = 6
+POLL_INTERVAL_S = 6
 """The longest time between two looks at the status."""
 _OUTAGE, _PROVIDER = "outage", "provider"
-_FAMILIES = {
+_ALERT_FAMILIES = {
     **dict.fromkeys(("outage", "all-down", "held-withdrawal"), _OUTAGE),
     **dict.fromkeys(("server-silent", "zone-error", "zone-errors", "zone-unknown"), _PROVIDER),
     **dict.fromkeys(("not-ready", "reload-failed", "old-zone-served"), _PROVIDER),
@@ -91,8 +91,8 @@ class PageOracle:
         self._pages: dict[str, _Page] = {}
         self._read_count, self._checked_at = 0, LONG_AGO
         self._unpaged_alerts: dict[Key, _UnpagedAlert] = {}
-        self._cause_seen: dict[Cause, float] = {}
-        self._family_seen: dict[str, float] = {}
+        self._cause_seen_at: dict[Cause, float] = {}
+        self._family_seen_at: dict[str, float] = {}
         # When each critical alert was first and last seen, apart from brief recoveries.
         self._episodes: dict[Key, tuple[float, float]] = {}
         # The `since` of each critical alert when it was last a root cause.
@@ -101,7 +101,7 @@ class PageOracle:
         self._leader_changes: list[float] = []
         # When a member was last stopped or isolated, and when the last fault of the receiver began
         # and was last present.
-        self._absent_at = self._fault_began = self._faulty_at = LONG_AGO
+        self._absent_at = self._fault_started_at = self._faulty_at = LONG_AGO
         self._was_faulty = False
         self.is_resolving = False
         """Whether a page is open whose alerts have ended."""
@@ -120,9 +120,9 @@ class PageOracle:
     def update(self, running_count: int) -> None:
         """Note what is wrong, and how many members run. Call this each second and after a step."""
         now, is_faulty = self._truth.now(), bool(self._truth.receiver_fault)
-        self._cause_seen |= dict.fromkeys(self._causes(), now)
-        if is_faulty and now > self._retried_by:
-            self._fault_began = now
+        self._cause_seen_at |= dict.fromkeys(self._causes(), now)
+        if is_faulty and now > self._retry_deadline:
+            self._fault_started_at = now
         if is_faulty or self._was_faulty:
             self._faulty_at = now
         self._was_faulty = is_faulty
@@ -132,11 +132,11 @@ class PageOracle:
             self._unpaged_alerts.clear()
 
     @property
-    def _retried_by(self) -> float:
+    def _retry_deadline(self) -> float:
         """When every message that the receiver's last fault delayed has been delivered."""
         if self._faulty_at == LONG_AGO:
             return LONG_AGO
-        back_off_s = min(RETRY_S_MAX, 2 * (self._faulty_at - self._fault_began))
+        back_off_s = min(RETRY_S_MAX, 2 * (self._faulty_at - self._fault_started_at))
         return self._faulty_at + back_off_s + PAGE_S
 
     def _causes(self) -> Iterator[Cause]:
@@ -191,7 +191,7 @@ class PageOracle:
         ]
         for linked_alert in alerts:
             if linked_alert.alert["severity"] == "critical":
-                self._family_seen[_family(linked_alert.alert)] = self._family_seen[
+                self._family_seen_at[_family(linked_alert.alert)] = self._family_seen_at[
                     _family(linked_alert.root_cause)
                 ] = now
         for sent_at, message in self._truth.notifications[self._read_count :]:
@@ -214,7 +214,7 @@ class PageOracle:
             return
         is_new = message["id"] not in self._pages
         page = self._pages.get(message["id"]) or _Page(message["title"], sent_at, sent_at)
-        page.is_delayed |= sent_at <= self._retried_by
+        page.is_delayed |= sent_at <= self._retry_deadline
         problems = [problem for problem in message["problems"] if problem["severity"] == "critical"]
         page.named_keys |= {_key(problem) for problem in problems if problem["kind"] != "outage"}
         names = _words(message["title"]) & {copy.key for copy in self._truth.copies.values()}
@@ -225,7 +225,7 @@ class PageOracle:
         page.families |= set(map(_family, problems))
         page.words |= _words(message["text"])
         page.causes |= {
-            cause for cause, seen_at in self._cause_seen.items() if seen_at > sent_at - PAGE_S
+            cause for cause, seen_at in self._cause_seen_at.items() if seen_at > sent_at - PAGE_S
         }
         page.is_truncated |= message["more_problems"] > 0
         page.is_truncated |= any(problem["subject"] == "more" for problem in problems)
@@ -240,10 +240,13 @@ class PageOracle:
     def _require_reason(self, page: _Page) -> None:
         is_delayed = page.is_delayed
         since = (
-            (self._fault_began if is_delayed else page.sent_at) - PAGE_S - POLL_S - self._slack_s
+            (self._fault_started_at if is_delayed else page.sent_at)
+            - PAGE_S
+            - POLL_INTERVAL_S
+            - self._slack_s
         )
         # An isolated member's status cannot be seen.
-        last_seen = dict(self._family_seen)
+        last_seen = dict(self._family_seen_at)
         last_seen["raft-no-leader"] = max(
             self._absent_at, last_seen.get("raft-no-leader", LONG_AGO)
         )
@@ -268,7 +271,7 @@ class PageOracle:
         )
 
     def _require_ended(self, page: _Page, resolved_at: float) -> None:
-        if resolved_at <= self._retried_by:  # The resolution may be older than the alert.
+        if resolved_at <= self._retry_deadline:  # The resolution may be older than the alert.
             return
         for key in page.named_keys.difference(
             *(other_page.named_keys for other_page in self._pages.values())
@@ -288,7 +291,10 @@ class PageOracle:
             # It ended, and now has another obstacle: "another cause follows later" in the manual.
             return
         first_seen, last_seen = self._episodes.get(key, (now, now))
-        self._episodes[key] = (first_seen if now - last_seen < RESOLVE_S - 2 * POLL_S else now, now)
+        self._episodes[key] = (
+            first_seen if now - last_seen < RESOLVE_S - 2 * POLL_INTERVAL_S else now,
+            now,
+        )
 
     def _require_pages(self, alerts: Sequence[_LinkedAlert]) -> None:
         now, present_keys = self._truth.now(), set()
@@ -318,7 +324,7 @@ class PageOracle:
             if previous_sighting and is_same:
                 recurred_at = (
                     previous_sighting.recurred_at
-                    if now - previous_sighting.last_seen <= POLL_S
+                    if now - previous_sighting.last_seen <= POLL_INTERVAL_S
                     else now
                 )
                 if recurred_at > first_seen and now - recurred_at < HOLD_DOWN_S:
@@ -336,7 +342,7 @@ class PageOracle:
                 pages[-1].covered_keys.add(key)
             deadline = max(item.first_seen, self._faulty_at) + PAGE_S + self._slack_s
             if self._may_end_unsent(item):
-                deadline = max(deadline, self._retried_by + self._slack_s)
+                deadline = max(deadline, self._retry_deadline + self._slack_s)
             if pages or not (key in present_keys or _has_lasted(item)):
                 del self._unpaged_alerts[key]
             elif _has_lasted(item) and now > deadline:
@@ -356,8 +362,10 @@ class PageOracle:
             self.is_resolving = True
             # A member resolves the pages about itself, so it must have been running for a while.
             restarted_at = max(self._leader_changes[-1], self._absent_at)
-            deadline = max(page.justified_at + RESOLVE_S, restarted_at + START_S, self._retried_by)
-            if now > deadline + POLL_S + len(self._pages) + self._slack_s:
+            deadline = max(
+                page.justified_at + RESOLVE_S, restarted_at + START_S, self._retry_deadline
+            )
+            if now > deadline + POLL_INTERVAL_S + len(self._pages) + self._slack_s:
                 text = f"{now - page.justified_at:.0f} s after its alerts ended"
                 raise Violation("false-alarm", f'the page "{page.title}" is still open {text}')
 
@@ -412,7 +420,7 @@ def _key(alert: Alert) -> Key:
 
 
 def _family(alert: Alert) -> str:
-    return _FAMILIES.get(alert["kind"], alert["kind"])
+    return _ALERT_FAMILIES.get(alert["kind"], alert["kind"])
 
 
 def _term(status: Mapping[str, Any]) -> int:

@@ -34,14 +34,19 @@ from tests.generated.name_servers import (
     write_key_file,
 )
 from tests.generated.oracle import Violation
-from tests.generated.runner import OnWrite, Runner, request_control_api
-from tests.generated.scenario import BARE_CHECKS, Provider, Scenario, internal_address
+from tests.generated.runner import OnWrite, ScenarioRunner, request_control_api
+from tests.generated.scenario import AUTO_CHECKS, Provider, Scenario, internal_address
 
 _CLONE_NEWUSER, _CLONE_NEWNET = 0x10000000, 0x40000000
 _LOCAL_NETWORKS = ("192.0.2.0/24", "10.0.0.0/24")
-_SIMULATED_STEPS = ("break", "glitch", "refuse", "freeze", "cut", "edit", "agent_fault")
+_SIMULATION_ONLY_STEPS = ("break", "glitch", "refuse", "freeze", "cut", "edit", "agent_fault")
 _SOURCES = {"static": "static", "table": "table"}
-_REPLACEMENTS = {"timeout": "refused", "unroutable": "error", "isolate": "kill", "cordon": "drain"}
+_FAULT_SUBSTITUTES = {
+    "timeout": "refused",
+    "unroutable": "error",
+    "isolate": "kill",
+    "cordon": "drain",
+}
 START_S_MAX = 120
 
 
@@ -54,14 +59,14 @@ def enter_own_network() -> None:
         maps = {"setgroups": "deny", "uid_map": f"0 {user} 1", "gid_map": f"0 {group} 1"}
         for name, text in maps.items():
             Path("/proc/self", name).write_text(text)
-    _ip("link set lo up", *(f"address add {network} dev lo" for network in _LOCAL_NETWORKS))
+    _run_ip("link set lo up", *(f"address add {network} dev lo" for network in _LOCAL_NETWORKS))
 
 
 def _program(name: str) -> str:
     return shutil.which(name) or f"/usr/sbin/{name}"
 
 
-def _ip(*commands: str) -> None:
+def _run_ip(*commands: str) -> None:
     subprocess.run(
         [_program("ip"), "-batch", "-"], input="\n".join(commands), text=True, check=True
     )
@@ -73,19 +78,19 @@ def restrict_scenario(scenario: Scenario) -> Scenario:
         replace(
             name,
             source="targets" if name.is_discovered else _SOURCES.get(name.source, "file"),
-            check=name.check if name.check in (*BARE_CHECKS, "tcp") else "http",
+            check=name.check if name.check in (*AUTO_CHECKS, "tcp") else "http",
         )
         for name in scenario.names[:21]
     )
     steps = tuple(
-        replace(step, how=_REPLACEMENTS.get(step.how, step.how))
+        replace(step, how=_FAULT_SUBSTITUTES.get(step.how, step.how))
         for step in scenario.steps
-        if step.action not in _SIMULATED_STEPS
+        if step.action not in _SIMULATION_ONLY_STEPS
     )
     return Scenario(scenario.seed, names, steps, members=scenario.members, guard=scenario.guard)
 
 
-class Processes:
+class ProcessInstallation:
     """Implements `Installation`."""
 
     patience_s = 30.0
@@ -150,7 +155,7 @@ class Processes:
         for fqdn, old_values, new_values in changed_values(old, new):
             self.on_write(fqdn, self._provider, old_values, new_values)
 
-    def served(self, fqdn: str, provider: Provider) -> tuple[set[str], set[str]]:
+    def served_values(self, fqdn: str, provider: Provider) -> tuple[set[str], set[str]]:
         values = values_at(self._zone_of[fqdn].rrsets, fqdn)
         return values, values
 
@@ -243,10 +248,10 @@ def run(scenario: Scenario, log: Callable[[str], None] | None = None) -> None:
 
         async with trio.open_nursery() as nursery:
             try:
-                installation = Processes(truth, directory, nursery)
+                installation = ProcessInstallation(truth, directory, nursery)
                 await installation.start_named()
                 await nursery.start(installation.serve_receiver)
-                await Runner(truth, installation, timed_log).run()
+                await ScenarioRunner(truth, installation, timed_log).run()
             except Violation as violation:
                 return violation
             finally:

@@ -15,7 +15,7 @@ from tests.generated.dns_script import DnsScript
 from tests.generated.ground_truth import GroundTruth
 from tests.generated.name_servers import (
     NameServer,
-    Primary,
+    PrimaryServer,
     RRsets,
     Zone,
     changed_values,
@@ -77,7 +77,7 @@ class SimulatedProvider:
         zone_data = self._zones.get(zone)
         return zone_data.rrsets if zone_data and not zone_data.is_private else None
 
-    def served(self, fqdn: str) -> tuple[set[str], set[str]]:
+    def served_values(self, fqdn: str) -> tuple[set[str], set[str]]:
         zone = self._zone_of[fqdn]
         values, frozen_rrsets = values_at(zone.rrsets, fqdn), self._frozen_zones.get(zone.name)
         return values, values if frozen_rrsets is None else values_at(frozen_rrsets, fqdn)
@@ -99,7 +99,7 @@ class SimulatedProvider:
         zone.replace(with_values(old_rrsets, fqdn, values), increments_serial=not is_route53)
         zone.on_change = self._on_change
         if self._cloudflare is not None:
-            self._cloudflare.follow_edit(old_rrsets, zone.rrsets)
+            self._cloudflare.sync_from_zone(old_rrsets, zone.rrsets)
         if self._provider.kind == "file":
             self._write_zone_file(zone)
 
@@ -137,7 +137,10 @@ class SimulatedProvider:
         return self._truth.faults[self._provider].effect(member, "", is_write=False) == "down"
 
     def _serve_bind(self) -> dict[str, object]:
-        primary, key = Primary(self._truth, self._provider, self._zones), self._directory / "key"
+        primary, key = (
+            PrimaryServer(self._truth, self._provider, self._zones),
+            self._directory / "key",
+        )
         self._network.services[self._servers[0], 53] = Service(
             primary.respond, 0.005, self._refuses
         )

@@ -18,7 +18,7 @@ from tests.generated.page_oracle import PageOracle
 from tests.generated.scenario import FOREIGN_ADDRESS, HOSTED_PROVIDERS, Provider, Step
 
 SETTLE_S_MAX = 400
-ALERTS_EVERY_S = 5
+ALERT_CHECK_INTERVAL_S = 5
 OnWrite = Callable[[str, Provider, set[str], set[str]], None]
 """Receives a name that dnslb has changed, its provider, and its old and new values."""
 
@@ -73,7 +73,7 @@ async def request_control_api(stream: trio.abc.Stream, path: str, body: object) 
     return int(response.split(None, 2)[1]), json.loads(response.partition(b"\r\n\r\n")[2])
 
 
-class Runner:
+class ScenarioRunner:
     def __init__(
         self, truth: GroundTruth, installation: Installation, log: Callable[[str], None]
     ) -> None:
@@ -83,19 +83,19 @@ class Runner:
         self.oracle = Oracle(truth, installation.served, installation.patience_s)
         self.alert_oracle = AlertOracle(self.oracle)
         self.page_oracle = PageOracle(self.oracle, self.alert_oracle)
-        self.drains = DrainSteps(self)
+        self.drain_steps = DrainSteps(self)
         self.names = NameSteps(self)
         self.record_oracles: list[RecordOracle] = [
             self.names.oracle,
             self.oracle,
-            self.drains.oracle,
+            self.drain_steps.oracle,
         ]
         self.running_members: list[str] = []
         self._alerts_due = 0.0
         self._term = 0
         self._may_hand_over = False
         self._awaits_election = False
-        self._watch_closely_until = 0.0
+        self._fast_poll_until = 0.0
         self._critical_alerts: list[Alert] = []
         self._violation: Violation | None = None
         installation.on_write = self._on_write
@@ -136,10 +136,10 @@ class Runner:
             await self._perform(Step("approve"))
         await self._wait_for_recovery()
         while self.names.oracle.awaits_deletion():
-            await self._perform(Step("approve", wait=ALERTS_EVERY_S))
-        self.names.oracle.judge_checks()
+            await self._perform(Step("approve", wait=ALERT_CHECK_INTERVAL_S))
+        self.names.oracle.verify_checks()
         while self.page_oracle.is_resolving or not self.page_oracle.is_settled:
-            await self._perform(Step("wait", wait=ALERTS_EVERY_S))
+            await self._perform(Step("wait", wait=ALERT_CHECK_INTERVAL_S))
 
     async def _wait_for_recovery(self) -> None:
         deadline = self.truth.now() + SETTLE_S_MAX
@@ -152,7 +152,7 @@ class Runner:
                         "false-alarm", f"{self._critical_alerts[0]['sentence']} (still firing)"
                     )
                 for key, copy in self.truth.copies.items():
-                    self.oracle.judge_ttl(copy, self.installation.ttls(*key))
+                    self.oracle.check_ttl(copy, self.installation.ttls(*key))
             except Violation:
                 if self.truth.now() > deadline:
                     raise
@@ -166,7 +166,7 @@ class Runner:
 
     async def _perform(self, step: Step) -> None:
         self.log(f"STEP {step}")
-        steps = self.names if hasattr(self.names, step.action) else self.drains
+        steps = self.names if hasattr(self.names, step.action) else self.drain_steps
         await (getattr(self, f"_{step.action}", None) or getattr(steps, step.action))(step)
         self.truth.update_views()
         await self.installation.apply_truth()
@@ -200,12 +200,12 @@ class Runner:
             self.truth.now(),
             self.oracle.late_violations or self.alert_oracle.overdue_problems,
         )
-        is_due = now >= self._alerts_due or now < self._watch_closely_until or self._awaits_election
+        is_due = now >= self._alerts_due or now < self._fast_poll_until or self._awaits_election
         if not (
             self.running_members and (is_due or is_suspect or self.page_oracle.has_unchecked_events)
         ):
             return
-        self._alerts_due = now + ALERTS_EVERY_S
+        self._alerts_due = now + ALERT_CHECK_INTERVAL_S
         statuses = await self._statuses()
         term = max(status["term"] or 0 for status in statuses)
         if term != self._term and self._may_hand_over:
@@ -223,7 +223,7 @@ class Runner:
         self._critical_alerts = [alert for alert in alerts if alert["severity"] == "critical"]
         self.alert_oracle.check_alerts(alerts)
         self.page_oracle.judge(statuses, self.oracle.expected.started_at)
-        self.drains.oracle.check_alerts(alerts)
+        self.drain_steps.oracle.check_alerts(alerts)
 
     def _note_election(self, statuses: list[Any]) -> None:
         """Excuse the outdated member for lacking names if it has won the election after a crash."""
@@ -299,7 +299,7 @@ class Runner:
     async def _grow(self, step: Step) -> None:
         known_fqdns = {*self.truth.balancers, *self.names.undeclared_lbs}
         new_names = [name for name in self.truth.scenario.names if name.fqdn not in known_fqdns]
-        await self.drains.before_listing_changes(
+        await self.drain_steps.before_listing_changes(
             *(s for name in new_names for s in (*name.servers, *name.standby))
         )
         for name in new_names:
@@ -320,7 +320,7 @@ class Runner:
         if (balancer := self.truth.balancers.get(step.target)) is None:
             return
         old_entry, new_server = balancer.entries.get(step.server), int(step.how or 0)
-        await self.drains.before_listing_changes(step.server, new_server)
+        await self.drain_steps.before_listing_changes(step.server, new_server)
         should_add = (
             new_server and new_server not in balancer.entries and len(balancer.entries) < 100
         )
@@ -366,7 +366,7 @@ class Runner:
         if step.target not in self.truth.scenario.agent_ids:
             return
         if step.how == "blind":
-            self.truth.blind_spots.add((step.target, step.server))
+            self.truth.unreachable_pairs.add((step.target, step.server))
         elif step.how == "offline":
             self.truth.offline_agents.add(step.target)
         elif step.target not in self.installation.members:
@@ -374,7 +374,7 @@ class Runner:
 
     async def _agents_recover(self, step: Step) -> None:
         truth = self.truth
-        truth.blind_spots, truth.offline_agents = set(), set()
+        truth.unreachable_pairs, truth.offline_agents = set(), set()
         if stopped_agents := truth.stopped_agents.difference(self.installation.members):
             truth.stopped_agents -= stopped_agents
             self.oracle.expected.on_agents_reconnect()
@@ -419,7 +419,7 @@ class Runner:
                 self.oracle.expected.on_agents_reconnect()
         if not was_running:
             self.oracle.on_start()
-        self._watch_closely_until = self.truth.now() + 8
+        self._fast_poll_until = self.truth.now() + 8
 
     async def _stop(self, step: Step) -> None:
         """Stop one member, or isolate it from the others. A cluster keeps its quorum."""
@@ -451,7 +451,7 @@ class Runner:
                 self._may_hand_over |= bool(self.truth.outdated_member)
                 self._awaits_election = member == leader and bool(self.truth.outdated_member)
         await self.installation.stop(member, step.how)
-        self._watch_closely_until = self.truth.now() + 8
+        self._fast_poll_until = self.truth.now() + 8
 
     async def _transfer(self, step: Step) -> None:
         """Transfer leadership: to the outdated member if that is the target, or else to any."""
@@ -469,7 +469,7 @@ class Runner:
             if is_named and status != 200 and await self._leader() != outdated_member:
                 raise Violation("command", f"the transfer returned {status}: {reply}")
             self.oracle.is_leader_outdated = is_named
-            self._watch_closely_until = self.truth.now() + 8
+            self._fast_poll_until = self.truth.now() + 8
 
     # ---------------------------------------------------------------------------- the providers
 

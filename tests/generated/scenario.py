@@ -19,8 +19,8 @@ RIVAL_ADDRESS = "203.0.113.222"
 """A healthy address that only refused declarations have."""
 ANCHOR_SERVER = 250
 """The number of the server that is the anchor."""
-BARE_CHECKS = ("bare", "bare-path", "bare-options")
-HTTP_CHECKS = (*BARE_CHECKS, "http", "https")
+AUTO_CHECKS = ("bare", "bare-path", "bare-options")
+HTTP_CHECKS = (*AUTO_CHECKS, "http", "https")
 SOURCES_WITH_SITES = ("static", "table", "cname", "file", "nodes", "targets")
 """The sources that can give each endpoint a site."""
 NAME_SOURCES = ("ingress", "route", "targets", "mixed")
@@ -57,7 +57,7 @@ class Name(_CompactRepr):
     source: str = "static"
     """static, table, cname, file, host, srv, nodes, service, or one of `NAME_SOURCES`."""
     check: str = "tcp"
-    """A URL scheme, or one of `BARE_CHECKS`."""
+    """A URL scheme, or one of `AUTO_CHECKS`."""
     empty_source: bool = False
     """Whether the name has a second discovery source, which never lists anything."""
     existing: str = "none"
@@ -188,7 +188,7 @@ class Scenario(_CompactRepr):
     def site(self, name: Name, server: int) -> str:
         """Return the site of a name's endpoint; "" if it has none."""
         has_site = (
-            self.sites and name.source in SOURCES_WITH_SITES and name.check not in BARE_CHECKS
+            self.sites and name.source in SOURCES_WITH_SITES and name.check not in AUTO_CHECKS
         )
         return f"site{server % self.sites}" if has_site else ""
 

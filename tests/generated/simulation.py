@@ -37,7 +37,7 @@ from tests.generated.name_servers import NameServer, RRsets, Zone, values_at
 from tests.generated.network import MEMBER, Network, Service
 from tests.generated.oracle import Violation
 from tests.generated.providers import NAME_SERVERS, SimulatedProvider
-from tests.generated.runner import OnWrite, Runner, request_control_api
+from tests.generated.runner import OnWrite, ScenarioRunner, request_control_api
 from tests.generated.scenario import HOSTS_ZONE, Provider, Scenario, host_name, record_type
 
 WALL_AT_START = 1_780_000_000.0
@@ -86,7 +86,7 @@ class Simulation(trio.abc.HostnameResolver):
         self.on_write(*write)
 
     def served(self, fqdn: str, provider: Provider) -> tuple[set[str], set[str]]:
-        return self._providers[provider].served(fqdn)
+        return self._providers[provider].served_values(fqdn)
 
     def ttls(self, fqdn: str, provider: Provider) -> set[int]:
         return self._providers[provider].ttls(fqdn)
@@ -291,7 +291,7 @@ def run(scenario: Scenario, log: Log | None = None) -> None:
         trio.socket.set_custom_hostname_resolver(simulation)
         async with trio.open_nursery() as simulation.nursery:
             try:
-                await Runner(truth, simulation, timed_log).run()
+                await ScenarioRunner(truth, simulation, timed_log).run()
             except Violation as violation:
                 timed_log(f"VIOLATION {violation}")
                 return violation

@@ -47,7 +47,7 @@ def selected_seeds() -> list[object]:
     return [*parts(DEFAULT_SEEDS), *long_params]
 
 
-def require_pass(*arguments: str, module: str = "tests.generated") -> None:
+def assert_passes(*arguments: str, module: str = "tests.generated") -> None:
     command = [sys.executable, "-m", module, *arguments]
     result = subprocess.run(
         command, cwd=TEST_DIR.parent.parent, capture_output=True, text=True, check=False
@@ -59,22 +59,22 @@ def require_pass(*arguments: str, module: str = "tests.generated") -> None:
 @pytest.mark.timeout(1200)  # Shortening a failed scenario takes many runs.
 @pytest.mark.parametrize("seeds", selected_seeds())
 def test_failed_address_leaves_dns_or_raises_a_critical_alert(seeds: str):
-    require_pass(seeds, "--shrink=1")
+    assert_passes(seeds, "--shrink=1")
 
 
 @pytest.mark.timeout(1200)
 def test_past_bugs_stay_fixed():
-    require_pass("past-bugs", "--shrink=0")
+    assert_passes("past-bugs", "--shrink=0")
 
 
 @pytest.mark.long
 def test_oracle_detects_broken_notifications():
-    require_pass(module="tests.generated.page_mutations")
+    assert_passes(module="tests.generated.page_mutations")
 
 
 @pytest.mark.long
 def test_oracle_detects_broken_rules_for_discovered_names():
-    require_pass(module="tests.generated.name_mutations")
+    assert_passes(module="tests.generated.name_mutations")
 
 
 @pytest.mark.long
@@ -84,7 +84,7 @@ def test_guarantee_holds_with_real_processes_sockets_and_bind(seed: int):
     require_program("ip")
     if os.getuid() != 0:
         pytest.skip("cannot create network namespaces: run as root")
-    require_pass("--real", str(seed))
+    assert_passes("--real", str(seed))
 
 
 def test_printed_scenario_parses_to_the_same_scenario():

@@ -14,7 +14,7 @@ from tests.generated.scenario import HOSTED_PROVIDERS, Provider, Scenario
 
 WRITE_S = 4
 """The time for one change, with one retry. Row: "the interval between two writes to a zone"."""
-UNFENCED_S = 10
+UNFENCED_WAIT_S = 10
 """Row: "a new leader waits for the previous leader's write"."""
 
 
@@ -42,11 +42,11 @@ def write_times(scenario: Scenario, provider: Provider, backlog: Backlog) -> Wri
     """
     zones, names = max(1, backlog.zones), backlog.names
     if provider.kind in HOSTED_PROVIDERS:
-        return WriteTimes(UNFENCED_S + 2 * zones, WRITE_S + 2 + zones + names / 20)
+        return WriteTimes(UNFENCED_WAIT_S + 2 * zones, WRITE_S + 2 + zones + names / 20)
     if provider.kind == "exec":
         # A write reads three times, and sets each address type of each name. Another may be in
         # flight, and one may fail.
         calls = 4 * zones + 2.5 * names + 8
         call_s = scenario.call_s
-        return WriteTimes(UNFENCED_S + 6 * zones * call_s, WRITE_S + calls * call_s)
-    return WriteTimes(0 if provider.kind == "bind" else UNFENCED_S, WRITE_S)
+        return WriteTimes(UNFENCED_WAIT_S + 6 * zones * call_s, WRITE_S + calls * call_s)
+    return WriteTimes(0 if provider.kind == "bind" else UNFENCED_WAIT_S, WRITE_S)

@@ -29,7 +29,7 @@ from tests.decide.controller_sim import ControllerSim
 DAY_S = 86400.0
 
 
-class Recording:
+class RecordingController:
     """A recorded controller for a `ControllerSim`.
 
     ``rotate`` starts a new file. If ``is_lost`` is set, nothing can be written until then.
@@ -38,7 +38,7 @@ class Recording:
 
     def __init__(self, directory: Path, run: str, now_wall: float) -> None:
         self._controller = Controller()
-        self._transcript = StepEncoder()
+        self._encoder = StepEncoder()
         self._files = JournalFileWriter(directory, 1 << 30, 365 * DAY_S)
         self._run = run
         self.is_lost = False
@@ -52,10 +52,10 @@ class Recording:
         header = HeaderLine(
             FORMAT_VERSION, self._run, "fra-1", "0.2.0", now_wall, is_first, has_gap, jumped_s
         )
-        self._write(header, *(() if is_first else self._transcript.snapshot_lines()))
+        self._write(header, *(() if is_first else self._encoder.snapshot_lines()))
 
     def _write(self, *lines) -> None:
-        self._files.put(b"".join(to_bytes(line) + b"\n" for line in lines))
+        self._files.enqueue(b"".join(to_bytes(line) + b"\n" for line in lines))
         self._files.flush()
 
     def record_entry(self, entry: LogEntry) -> None:
@@ -69,9 +69,9 @@ class Recording:
                 self._guard, self.guard_mono = state.checkpoint.guard, now.mono
         actions = self._controller.step(event, now)
         if self.is_lost:
-            self._transcript.skip(event, now, actions)
+            self._encoder.skip(event, now, actions)
         else:
-            self._write(*self._transcript.lines(event, now, actions))
+            self._write(*self._encoder.lines(event, now, actions))
         return actions
 
     def deadline(self) -> float | None:
@@ -84,7 +84,7 @@ class Recording:
 
 def record(sim: ControllerSim, directory: Path, run: str = "first") -> ControllerSim:
     """Record the simulation's controller. Call this before `ControllerSim.start`."""
-    sim.controller = Recording(directory, run, sim.now.wall)
+    sim.controller = RecordingController(directory, run, sim.now.wall)
     return sim
 
 
@@ -123,7 +123,7 @@ def run_random_votes(sim: ControllerSim, seconds: float, seed: int) -> None:
             case 1:
                 sim.publish(rng.choice(names), "198.51.100.9")
             case 2:
-                sim.lose_answers(landed=rng.random() < 0.5)
+                sim.lose_responses(landed=rng.random() < 0.5)
             case 3:
                 term += 1
                 sim.feed(LeaseChanged(None))
@@ -147,11 +147,11 @@ def run_random_faults(sim: ControllerSim, directory: Path, rounds: int, seed: in
         votes |= dict.fromkeys(affected_hosts, rng.choice(["up", "up", "down"]))
         match rng.randrange(8):
             case 0 | 1 | 2:
-                sim.lose_answers(landed=rng.random() < 0.8)
+                sim.lose_responses(landed=rng.random() < 0.8)
             case 3:
-                sim.fail_write.append(Failure(rng.choice(["refused", "temporary"]), "no"))
+                sim.write_failures.append(Failure(rng.choice(["refused", "temporary"]), "no"))
             case 4:
-                sim.fail_read.append(Failure("temporary", "no answer"))
+                sim.read_failures.append(Failure("temporary", "no answer"))
         sim.vote_all(votes)
         sim.wait(rng.random() * 20)
         match rng.randrange(10):
@@ -222,4 +222,4 @@ def recorded_and_replayed(directory) -> tuple[list[bytes], list[bytes]]:
     """Return the recorded decisions, and those of a new controller."""
     parts = [part for part in replay(directory) if isinstance(part, ReplayedStep)]
     recorded_lines = [line for part in parts for line in part.recorded]
-    return recorded_lines, [line for part in parts for line in part.again]
+    return recorded_lines, [line for part in parts for line in part.actual]

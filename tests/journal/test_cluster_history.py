@@ -13,7 +13,7 @@ import trio
 from dnslb.api import messages
 from dnslb.api.codec import to_time
 from dnslb.control.history.availability import compute_availability, merge_timelines
-from dnslb.control.history.merge import KnownChanges, MemberEvents, merged_changes, merged_events
+from dnslb.control.history.merge import MemberChanges, MemberEvents, merged_changes, merged_events
 from dnslb.control.history.queries import HistoryQueries
 from dnslb.control.serializers import change_message
 from dnslb.decide.events_and_actions import LeaseChanged, StateLoaded
@@ -37,7 +37,7 @@ class Cluster:
         members = replace(settings(balancer(NAME, "192.0.2.1", FAILED_ADDRESS)), digest="alike")
         self.leader = record(ControllerSim(members), directory / "m1").start(lease=False)
         self.leader.feed(LeaseChanged(self.leader.lease(term=4)))
-        self.began_wall = self.leader.now.wall
+        self.start_wall = self.leader.now.wall
         self.start_follower()
 
     def start_follower(self) -> None:
@@ -108,7 +108,7 @@ def test_availability_covers_the_time_in_which_a_member_did_not_run(cluster) -> 
 
 def test_history_response_reports_start_of_coverage(cluster) -> None:
     """m3 is new, and knows nothing itself."""
-    queries, began_wall = cluster.queries_of("m3", "m1"), cluster.began_wall
+    queries, began_wall = cluster.queries_of("m3", "m1"), cluster.start_wall
     now_wall = cluster.leader.now.wall
     for query in (
         partial(queries.availability, now_wall=now_wall),
@@ -127,7 +127,7 @@ def test_unreadable_response_from_older_release_names_the_member(cluster) -> Non
 
     result = trio.run(
         HistoryQueries(JournalArchive(cluster.directory / "m2"), query_peers).changes,
-        cluster.began_wall,
+        cluster.start_wall,
     )
     assert result.value
     assert "could not query m1 (unreadable response" in result.missing
@@ -163,12 +163,15 @@ def test_events_of_all_members_are_merged_without_duplicates(cluster) -> None:
 
 
 def test_the_term_is_known_without_the_leader_but_its_plan_is_not(cluster) -> None:
-    outage_wall = cluster.began_wall + 80
-    result = trio.run(cluster.queries_of("m2").why, NAME, outage_wall)
+    outage_wall = cluster.start_wall + 80
+    result = trio.run(cluster.queries_of("m2").explain_at, NAME, outage_wall)
     assert (result.value["term"], result.value["plan_id"]) == (4, None)
     assert "could not query m1 (it does not answer)" in result.missing
-    result = trio.run(cluster.queries_of("m2", "m1").why, NAME, outage_wall)
-    assert (result.value["term"], result.value["plan_id"]) == (4, cluster.leader.applied[1].id)
+    result = trio.run(cluster.queries_of("m2", "m1").explain_at, NAME, outage_wall)
+    assert (result.value["term"], result.value["plan_id"]) == (
+        4,
+        cluster.leader.applied_plans[1].id,
+    )
     assert not result.missing
 
 
@@ -215,8 +218,8 @@ def test_rapid_changes_are_deduplicated_across_members(delay_s) -> None:
     peer_changes.append(change(9.9, "abc", "ab"))  # was stored, and replaced before it was written
     unmatched_changes = [change(60.0, "bcd", "b"), change(60.4, "b", "bcd")]
     members = [
-        KnownChanges(leader_changes, []),
-        *(KnownChanges([], [*peer_changes, *unmatched_changes]) for _ in range(2)),
+        MemberChanges(leader_changes, []),
+        *(MemberChanges([], [*peer_changes, *unmatched_changes]) for _ in range(2)),
     ]
     for order in permutations(members):
         assert merged_changes(order) == [*reversed(leader_changes + unmatched_changes)]

@@ -117,7 +117,7 @@ def test_an_outage_is_explained_with_its_votes_also_after_a_restart(tmp_path) ->
     assert failed_endpoint["votes"]["a1"]["message"] == "connection refused"
     assert failed_endpoint["votes"]["a1"]["age_seconds"] == 7.0
     assert explanation["term"] == 0
-    assert explanation["plan_id"] == sim.applied[1].id
+    assert explanation["plan_id"] == sim.applied_plans[1].id
     assert why_at(archive, outage_wall - 10)["published"] == [*HEALTHY_ADDRESSES]
 
 
@@ -243,7 +243,7 @@ def test_follower_knows_leader_changes_without_leader_journal(tmp_path) -> None:
 
 def test_write_completed_during_crash_is_reported_as_applied(tmp_path) -> None:
     sim = start_sim(tmp_path)
-    sim.slow = True
+    sim.hold_writes = True
     sim.vote_all({"192.0.2.2": "down"})
     assert JournalArchive(tmp_path).changes(0)[0].state == "applying"
     sim.finish_writes()
@@ -251,7 +251,7 @@ def test_write_completed_during_crash_is_reported_as_applied(tmp_path) -> None:
     lines = path.read_bytes().splitlines(keepends=True)
     last_index = max(i for i, line in enumerate(lines) if b'"state":"applying"' in line)
     path.write_bytes(b"".join(lines[: last_index + 1]))
-    sim.slow = False
+    sim.hold_writes = False
     start_sim(tmp_path, previous_sim=sim)
     assert [change.state for change in JournalArchive(tmp_path).changes(0)][:2] == [
         "applied",
@@ -266,8 +266,8 @@ def test_unconfirmed_write_is_resolved_from_later_zone_contents(
 ) -> None:
     """dnslb ends, or another instance leads, before it has read the zone again."""
     sim = start_sim(tmp_path)
-    sim.fail_write.append(Failure("temporary", "the server is busy"))
-    sim.lose_answers(was_applied)
+    sim.write_failures.append(Failure("temporary", "the server is busy"))
+    sim.lose_responses(was_applied)
     sim.vote_all({"192.0.2.2": "down"})
     sim.wait(0.5)
     sent_wall = sim.now.wall
@@ -311,7 +311,7 @@ def test_availability_counts_outages_and_only_the_time_in_which_dnslb_ran(tmp_pa
     failed_row, healthy_row, name_row = (
         by_endpoint[key] for key in ("tcp://192.0.2.2:80", "tcp://192.0.2.1:80", "")
     )
-    assert (failed_row.outages, failed_row.down_s, failed_row.longest_s) == (2, 100.0, 50.0)
+    assert (failed_row.outages, failed_row.down_s, failed_row.longest_outage_s) == (2, 100.0, 50.0)
     assert failed_row.up_s == healthy_row.up_s - 100
     assert healthy_row.up_s == 30 + 200 + 30
     assert len(failed_row.withdrawals_s) == 2
@@ -335,7 +335,7 @@ def test_outage_counts_once_until_endpoint_is_seen_up(tmp_path) -> None:
     rows = availability(tmp_path, sim)
     failed_row = next(row for row in rows if row.endpoint == "tcp://192.0.2.2:80")
     assert failed_row.outages == 1
-    assert failed_row.longest_s == failed_row.down_s == pytest.approx(130, abs=5)
+    assert failed_row.longest_outage_s == failed_row.down_s == pytest.approx(130, abs=5)
 
 
 def test_an_outage_no_longer_counts_when_the_endpoint_leaves_the_configuration(tmp_path) -> None:
@@ -353,7 +353,11 @@ def test_unreadable_journal_error_names_the_directory(tmp_path) -> None:
     directory = tmp_path / "journal"
     directory.write_text("a file")
     queries = HistoryQueries(JournalArchive(directory))
-    for query in (queries.changes, partial(queries.why, NAME), partial(queries.availability, 0.0)):
+    for query in (
+        queries.changes,
+        partial(queries.explain_at, NAME),
+        partial(queries.availability, 0.0),
+    ):
         with pytest.raises(HistoryUnavailable, match=f"cannot be read.*{directory}"):
             trio.run(query, 1.0)
 
@@ -389,7 +393,7 @@ def test_old_files_are_pruned_by_size_and_age(tmp_path) -> None:
     files = JournalFileWriter(tmp_path, bytes_max=3000, age_s_max=1e9)
     for seed in range(6):
         files.rotate(0.0)
-        files.put(random.Random(seed).randbytes(1000))
+        files.enqueue(random.Random(seed).randbytes(1000))
         files.flush()
     kept_files = list_journal_files(tmp_path)
     assert [path.name[:8] for path in kept_files] == ["00000004", "00000005", "00000006"]
@@ -405,7 +409,7 @@ def test_compressed_file_is_synced_before_original_is_deleted(tmp_path, monkeypa
     """The original goes when the other one, and its name, are on the disk."""
     files = JournalFileWriter(tmp_path, 1 << 30, 1e9)
     files.rotate(0.0)
-    files.put(b"line\n")
+    files.enqueue(b"line\n")
     files.flush()
     files.sync()
     (first_file,) = list_journal_files(tmp_path)
@@ -493,16 +497,16 @@ def test_journal_leaves_disk_space_for_state_file(tmp_path, monkeypatch) -> None
     free_bytes[0] = 100_000
     for seed in range(12):
         files.rotate(0.0)
-        files.put(random.Random(seed).randbytes(5_000))
+        files.enqueue(random.Random(seed).randbytes(5_000))
         files.flush()
     assert (
         sum(file.stat().st_size for file in list_journal_files(tmp_path)) <= 31_000
     )  # a quarter, and one
     free_bytes[0] = 22_000
-    files.put(b"more\n")
+    files.enqueue(b"more\n")
     files.flush()
     assert len(list_journal_files(tmp_path)) == 2  # a tenth is free again
     free_bytes[0] = 5_000
-    files.put(b"more\n")
+    files.enqueue(b"more\n")
     with pytest.raises(OSError, match="the disk is almost full"):
         files.flush()

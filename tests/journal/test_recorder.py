@@ -45,11 +45,11 @@ async def test_queued_records_are_flushed_on_shutdown(tmp_path) -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(journal.run)
             journal.record_log_entry(LogEntry(1.0, "notice", "0", {}))
-            await wait_for(lambda: messages(journal.past))
+            await wait_for(lambda: messages(journal.archive))
             for i in range(1, 500):
                 journal.record_log_entry(LogEntry(1.0, "notice", str(i), {}))
             scope.cancel()
-    assert messages(journal.past) == [str(i) for i in range(500)]
+    assert messages(journal.archive) == [str(i) for i in range(500)]
 
 
 async def test_unwritable_directory_raises_alert_and_is_retried(
@@ -68,15 +68,15 @@ async def test_unwritable_directory_raises_alert_and_is_retried(
     ((severity, sentence),) = alerts.alerts.values()
     assert severity == "warning"
     with pytest.raises(HistoryUnavailable, match="writes have been failing since"):
-        journal.past.status_at(clock.now().wall + 1)
+        journal.archive.status_at(clock.now().wall + 1)
     assert "File exists" in sentence or "Not a directory" in sentence
     assert "Errno" not in sentence
     directory.unlink()
     await wait_for(lambda: not alerts.alerts)
     journal.record_log_entry(LogEntry(1.0, "notice", "back", {}))
-    await wait_for(lambda: messages(journal.past) == ["back"])
+    await wait_for(lambda: messages(journal.archive) == ["back"])
     # The events from the meantime still count.
-    status, _ = journal.past.status_at(clock.now().wall)
+    status, _ = journal.archive.status_at(clock.now().wall)
     assert len(status.monitors) == 1
 
 
@@ -86,8 +86,8 @@ async def test_hung_disk_drops_records_to_bound_memory(tmp_path, nursery, monkey
     for i in range(250):  # nothing is written yet
         journal.record_log_entry(LogEntry(1.0, "notice", str(i), {}))
     nursery.start_soon(journal.run)
-    await wait_for(lambda: "249" in messages(journal.past))
-    assert messages(journal.past) == [str(i) for i in range(200, 250)]
+    await wait_for(lambda: "249" in messages(journal.archive))
+    assert messages(journal.archive) == [str(i) for i in range(200, 250)]
 
 
 class AdjustedClock(Clock):
@@ -107,20 +107,20 @@ async def test_wall_clock_jump_starts_new_file(tmp_path, nursery, jump_s) -> Non
     )
     nursery.start_soon(journal.run)
     journal.record_log_entry(LogEntry(1.0, "notice", "before", {}))
-    await wait_for(lambda: messages(journal.past))
+    await wait_for(lambda: messages(journal.archive))
     clock.ahead_s = jump_s
     await wait_for(lambda: len(all_files(tmp_path)) == 2)
     (first_header, second_header) = (file.header for file in all_files(tmp_path))
     assert first_header.jumped_s == 0
     assert second_header.jumped_s == pytest.approx(jump_s, abs=1)
-    journal.past.status_at(clock.now().wall)
+    journal.archive.status_at(clock.now().wall)
 
 
 async def test_clock_years_ahead_after_boot_does_not_prune_files(tmp_path, nursery) -> None:
     old_writer = JournalFileWriter(tmp_path, 1 << 20, 1e9)
     for _ in range(2):
         old_writer.rotate(0.0)
-        old_writer.put(b"line\n")
+        old_writer.enqueue(b"line\n")
         old_writer.flush()
     clock = AdjustedClock()
     clock.ahead_s = 1e9
@@ -129,7 +129,7 @@ async def test_clock_years_ahead_after_boot_does_not_prune_files(tmp_path, nurse
     )
     nursery.start_soon(journal.run)
     journal.record_log_entry(LogEntry(1.0, "notice", "ahead", {}))
-    await wait_for(lambda: messages(journal.past))
+    await wait_for(lambda: messages(journal.archive))
     for jump_s, count in ((-1e9, 4), (1e9, 5)):
         clock.ahead_s += jump_s
         # The last line may be written just after the clock was set.
@@ -145,7 +145,7 @@ def test_query_survives_compression_and_expiry_of_listed_files(tmp_path, bytes_m
         writer.rotate(0.0)
         header = HeaderLine(format=1, run="run", instance="one", version="1", wall=i)
         entry = LogEntryLine(wall=i, kind="notice", message=str(i))
-        writer.put(to_bytes(header) + b"\n" + to_bytes(entry) + b"\n")
+        writer.enqueue(to_bytes(header) + b"\n" + to_bytes(entry) + b"\n")
         writer.flush()
     query = JournalArchive(tmp_path).events(0)
     first_entry = next(query)

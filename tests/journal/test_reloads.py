@@ -54,7 +54,7 @@ def test_history_queries_work_after_every_pair_of_configurations(tmp_path, is_di
             assert why_message(status, view, now)["name"] == view.name
     assert archive.changes(0)
     assert archive.timelines(0)
-    assert all(part.again == part.recorded for part in replay(tmp_path))
+    assert all(part.actual == part.recorded for part in replay(tmp_path))
     assert (
         simulate_outage(archive.state_at(wall_times[0]), wall_times[0], ["agent:a1"]).changes == []
     )

@@ -34,7 +34,7 @@ def test_replay_of_ten_minutes_of_chaos_is_byte_identical(tmp_path) -> None:
     run_random_votes(run, 300, 1)
     run.controller.rotate(run.now.wall)  # a later file repeats what is known, and decides nothing
     run_random_votes(run, 300, 2)
-    assert len(run.applied) > 20
+    assert len(run.applied_plans) > 20
     assert any("was lost" in text for kind, text in run.log if kind == "applied")
     environment = {**os.environ, "PYTHONHASHSEED": "1"}
     program = [sys.executable, "-m", "tests.journal.test_replay", str(tmp_path)]

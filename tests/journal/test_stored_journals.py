@@ -14,7 +14,7 @@ import pytest
 from dnslb.cli.history import replay
 from dnslb.journal.codec.line_format import SettingsLine, from_bytes
 from dnslb.model.state.decision_settings import Settings
-from tests.system.upgrades.releases import COMMITS
+from tests.system.upgrades.releases import RELEASE_COMMITS
 
 JOURNALS = sorted(path.parent for path in Path(__file__).parent.glob("stored/*/expected.json"))
 
@@ -54,5 +54,5 @@ def test_every_line_is_readable_and_no_stored_setting_is_lost(directory) -> None
 
 
 def test_every_release_with_a_journal_has_a_stored_one() -> None:
-    releases = {name.replace("+", "-") for name in COMMITS} - {"0.1.0"}
+    releases = {name.replace("+", "-") for name in RELEASE_COMMITS} - {"0.1.0"}
     assert releases - {directory.name for directory in JOURNALS} == set()

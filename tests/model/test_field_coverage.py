@@ -25,14 +25,14 @@ from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.http_options import AGENT_CERTIFICATE, HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.cname import CnameCheck
-from dnslb.sources.receiver.codec import WireMonitors, read_monitors
+from dnslb.sources.receiver.codec import WireMonitors, parse_monitors
 from tests.tidy import ROOT
 
 HOST = "192.0.2.1"
 HTTP_MONITOR = Monitor("http", HOST, 80, http=HttpOptions(body="ok"))
 COMMAND = Monitor("exec", HOST, 80, "/bin/true")
 TCP_MONITOR = Monitor("tcp", HOST, 6379)
-BASES = {
+BASE_OBJECTS = {
     "Monitor.role": replace(TCP_MONITOR, service="redis"),
     "Monitor.password": replace(TCP_MONITOR, service="redis"),
     "Monitor.user": replace(TCP_MONITOR, service="redis", password=SourcedValue("", "secret")),
@@ -155,7 +155,7 @@ class BalancerPair(NamedTuple):
 def example_pair(field: str) -> BalancerPair:
     owner, name = field.split(".")
     change: dict[str, Any] = {name: EXAMPLES[field]}
-    monitor = BASES.get(field, HTTP_MONITOR)
+    monitor = BASE_OBJECTS.get(field, HTTP_MONITOR)
     endpoint = Endpoint(monitor, HOST)
     base_lb = LoadBalancer("www.example.org", (endpoint,))
     if owner == "Policy":
@@ -169,29 +169,29 @@ def example_pair(field: str) -> BalancerPair:
     return BalancerPair(field, base_lb, replace(base_lb, endpoints=(replace(endpoint, **change),)))
 
 
-def reaches_id(pair: BalancerPair) -> bool:
+def affects_id(pair: BalancerPair) -> bool:
     old_endpoint, new_endpoint = pair.before.endpoints[0], pair.after.endpoints[0]
     if pair.field.startswith("Endpoint."):
         return old_endpoint.id != new_endpoint.id
     return old_endpoint.monitor.id != new_endpoint.monitor.id
 
 
-def reaches_fingerprint(pair: BalancerPair) -> bool:
+def affects_fingerprint(pair: BalancerPair) -> bool:
     return pair.before.fingerprint() != pair.after.fingerprint()
 
 
 def received_by_agent(lb: LoadBalancer) -> MonitorList:
-    return read_monitors(WireMonitors(MonitorList.of([lb])).rich_body, is_rich=True).monitors
+    return parse_monitors(WireMonitors(MonitorList.of([lb])).rich_body, is_rich=True).monitors
 
 
-def reaches_wire_form(pair: BalancerPair) -> bool:
+def affects_wire_form(pair: BalancerPair) -> bool:
     old_monitors, new_monitors = received_by_agent(pair.before), received_by_agent(pair.after)
     return old_monitors != new_monitors and new_monitors.monitors == (
         pair.after.endpoints[0].monitor,
     )
 
 
-def reaches_reference(pair: BalancerPair) -> bool:
+def is_documented(pair: BalancerPair) -> bool:
     owner, name = pair.field.split(".")
     reference = (ROOT / "docs/reference/configuration.md").read_text()
     if owner == "Endpoint":
@@ -213,10 +213,10 @@ def survives_discovery(pair: BalancerPair) -> bool:
 
 
 CONSUMERS: dict[str, Callable[[BalancerPair], bool]] = {
-    "id": reaches_id,
-    "fingerprint": reaches_fingerprint,
-    "wire form": reaches_wire_form,
-    "reference": reaches_reference,
+    "id": affects_id,
+    "fingerprint": affects_fingerprint,
+    "wire form": affects_wire_form,
+    "reference": is_documented,
     "discovery": survives_discovery,
 }
 

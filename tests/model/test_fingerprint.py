@@ -14,7 +14,7 @@ import pytest
 
 from dnslb.config.tables.table_keys import ENDPOINT_KEYS, GUARD_KEYS, KEYS
 from dnslb.model.fingerprint import fingerprint
-from tests.model.release_digests.compute import DIGESTS_DIR, compute
+from tests.model.release_digests.compute import DIGESTS_DIR, compute_digests
 from tests.tidy import ROOT
 
 
@@ -24,7 +24,7 @@ def golden_digests(release: str) -> object:
 
 @pytest.mark.parametrize("release", ["0.1.0", "0.2.0", "0.3.0", "0.4.0"])
 def test_digests_equal_those_of_the_release(release: str) -> None:
-    assert compute(release) == golden_digests(release)
+    assert compute_digests(release) == golden_digests(release)
 
 
 def test_renaming_classes_and_fields_changes_no_digest() -> None:

@@ -159,7 +159,7 @@ async def send_request(
     return await read_all(stream)
 
 
-class GoodClient:
+class KeepAliveClient:
     """A well-behaved client with one connection kept alive, by h11's other half."""
 
     def __init__(self, stream: trio.abc.Stream) -> None:
@@ -192,7 +192,7 @@ class GoodClient:
                 raise AssertionError(f"unexpected {response_event!r}")
 
 
-async def assert_responds_promptly(client: GoodClient) -> None:
+async def assert_responds_promptly(client: KeepAliveClient) -> None:
     """Assert that another client's request is served without any delay on the mock clock."""
     began_at = trio.current_time()
     assert await client.request("/fine") == (200, b"fine\n")

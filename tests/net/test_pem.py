@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.net.pem_diagnosis import find_damage
+from dnslb.net.pem_diagnosis import describe_broken_block
 
 CERTIFICATE_PEM = b"-----BEGIN CERTIFICATE-----\nQQ==\n-----END CERTIFICATE-----\n"
 KEY = b"-----BEGIN PRIVATE KEY-----\r\nQQ==\r\n-----END PRIVATE KEY-----\r\n"
@@ -27,12 +27,17 @@ KEY = b"-----BEGIN PRIVATE KEY-----\r\nQQ==\r\n-----END PRIVATE KEY-----\r\n"
     ],
 )
 def test_corrupt_pem_error_names_the_line(content: bytes, damage: str | None) -> None:
-    assert find_damage(content) == damage
+    assert describe_broken_block(content) == damage
 
 
 def test_missing_newline_between_blocks_is_accepted_if_allowed() -> None:
-    assert find_damage(CERTIFICATE_PEM.strip() + CERTIFICATE_PEM, one_line_is_enough=True) is None
     assert (
-        find_damage(CERTIFICATE_PEM.strip() + CERTIFICATE_PEM[:30], one_line_is_enough=True)
+        describe_broken_block(CERTIFICATE_PEM.strip() + CERTIFICATE_PEM, one_line_is_enough=True)
+        is None
+    )
+    assert (
+        describe_broken_block(
+            CERTIFICATE_PEM.strip() + CERTIFICATE_PEM[:30], one_line_is_enough=True
+        )
         is not None
     )

@@ -216,7 +216,7 @@ def context(authority: Authority) -> ssl.SSLContext:
 
 
 @asynccontextmanager
-async def serving(port: Port) -> AsyncIterator[int]:
+async def running_port(port: Port) -> AsyncIterator[int]:
     listeners = await open_tcp(0)
     async with trio.open_nursery() as nursery:
         await nursery.start(port.shared_port.serve, listeners)
@@ -239,7 +239,7 @@ async def test_protocol_is_selected_after_tls_handshake(
 ) -> None:
     port = Port(LONG_TIMEOUT_LIMITS, context)
     client = client_context(authority.issue("fra-1", "fra-1.example.org"))
-    async with serving(port) as port_number:
+    async with running_port(port) as port_number:
         async with await tls_stream(port_number, client) as stream:
             await stream.send_all(GET_CLOSE)
             assert (await read_all(stream)).startswith(b"HTTP/1.1 200 ")
@@ -277,7 +277,7 @@ async def test_rejected_tls_client_receives_the_reason(
         ),
     ):
         port = Port(LONG_TIMEOUT_LIMITS, context)
-        async with serving(port) as port_number:
+        async with running_port(port) as port_number:
             stream = await tls_stream(port_number, client_context(files))
             # The request is under way before the server has judged: it must not cost the client
             # the answer.
@@ -295,7 +295,7 @@ async def test_rejected_tls_client_receives_the_reason(
 async def test_plain_http_on_tls_port_is_rejected(context: ssl.SSLContext) -> None:
     port = Port(LONG_TIMEOUT_LIMITS, context)
     async with (
-        serving(port) as port_number,
+        running_port(port) as port_number,
         await trio.open_tcp_stream("127.0.0.1", port_number) as stream,
     ):
         await stream.send_all(GET_CLOSE)

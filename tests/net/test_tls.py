@@ -399,7 +399,7 @@ MEMBER_NAMES = CertificateNames(
 
 
 def test_certificate_with_matching_instance_id_is_accepted_as_member() -> None:
-    assert MEMBER_NAMES.instances == {"fra-1"}
+    assert MEMBER_NAMES.member_ids == {"fra-1"}
     assert MEMBER_NAMES.why_not_member("fra-1") is None
 
 

@@ -23,8 +23,8 @@ def test_names_and_validity_period_are_read_from_own_certificate(authority: Auth
     certificate = read_own_certificate(
         authority.issue("fra-1", HOST, "192.0.2.1", not_after=not_after), "192.0.2.1"
     )
-    assert certificate.ends_wall == not_after.timestamp()
-    assert certificate.begins_wall < certificate.ends_wall
+    assert certificate.expires_wall == not_after.timestamp()
+    assert certificate.begins_wall < certificate.expires_wall
     assert (certificate.names.common_name, certificate.names.dns_names) == ("fra-1", (HOST,))
     uri = "urn:dnslb:instance:fra-1"
     assert read_own_certificate(authority.issue_with_uris("b", HOST, uri), HOST).names.uris == (
@@ -35,7 +35,7 @@ def test_names_and_validity_period_are_read_from_own_certificate(authority: Auth
 def test_expired_own_certificate_is_read_without_error(authority: Authority) -> None:
     assert read_own_certificate(
         authority.issue("old", HOST, not_after=PAST_DATE), HOST
-    ).ends_wall == (PAST_DATE.timestamp())
+    ).expires_wall == (PAST_DATE.timestamp())
 
 
 def test_own_certificate_that_peers_would_reject_raises_error(

@@ -6,7 +6,7 @@ import trio
 from trio.testing import MockClock, assert_checkpoints, wait_all_tasks_blocked
 
 from dnslb.net.watchable import Watchable, wait_first
-from dnslb.ports import Watched
+from dnslb.ports import Observable
 
 
 async def test_a_waiter_gets_the_newest_value() -> None:
@@ -89,7 +89,7 @@ async def test_no_change_between_two_waits_is_missed() -> None:
 
 
 def test_watchable_implements_watched_protocol() -> None:
-    watchable: Watched[int] = Watchable(7)
+    watchable: Observable[int] = Watchable(7)
     assert (watchable.value, watchable.revision) == (7, 0)
 
 

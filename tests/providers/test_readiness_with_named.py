@@ -86,7 +86,7 @@ async def test_servfail_of_a_zone_without_private_keys_names_that_cause(named: S
 async def test_inline_signed_zone_that_does_not_serve_the_marker_is_blocked(
     named: StartNamed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("dnslb.providers.bind.dnssec_signing_check.TICK_S", 0.02)
+    monkeypatch.setattr("dnslb.providers.bind.dnssec_signing_check.POLL_INTERVAL_S", 0.02)
     server, clock, listener = (
         await signed_without_keys(named, "yes"),
         ShiftedClock(),
@@ -123,7 +123,7 @@ async def check_provider(config: Config, clock: Clock) -> list[ProviderFinding]:
 async def test_zone_file_is_blocked_unless_named_serves_the_test_record(
     named: StartNamed, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: str
 ) -> None:
-    monkeypatch.setattr("dnslb.providers.zonefile.reload_probe.TICK_S", 0.02)
+    monkeypatch.setattr("dnslb.providers.zonefile.reload_probe.POLL_INTERVAL_S", 0.02)
     server, clock, listener = named(NamedZone(ZONE, RECORD, "")), ShiftedClock(), FakeZoneListener()
     reload_works = command == "rndc"
     command = shlex.join(server.rndc_command("reload", "{zone}")) if reload_works else command

@@ -100,7 +100,7 @@ class ScenarioRunner:
             records=old_sim.records,
             now=old_sim.now,
             cnames=old_sim.cnames,
-            fail_find=old_sim.fail_find,
+            lookup_error=old_sim.lookup_error,
         )
         self.log_offset = 0
         self.sim.start()
@@ -181,21 +181,21 @@ class ScenarioRunner:
 
     def do_unreachable(self, *args: str) -> None:
         """``unreachable WHY`` makes all zone lookups fail; without a reason, they succeed again."""
-        self.sim.fail_find = " ".join(args) or None
+        self.sim.lookup_error = " ".join(args) or None
 
     def do_fail(self, operation: str, kind: str, *args: str) -> None:
         sentence = " ".join(args)
         if operation == "write":
-            self.sim.fail_write.append(Failure(kind, sentence))  # type: ignore[arg-type]
+            self.sim.write_failures.append(Failure(kind, sentence))  # type: ignore[arg-type]
         elif operation == "read":
-            self.sim.fail_read.append(Failure(kind, sentence))  # type: ignore[arg-type]
+            self.sim.read_failures.append(Failure(kind, sentence))  # type: ignore[arg-type]
         else:
-            self.sim.fail_commit = deque([f"{kind} {sentence}".strip()])
+            self.sim.commit_errors = deque([f"{kind} {sentence}".strip()])
 
     def do_operator(self, kind: str, *args: str) -> list[str]:
         subjects = [w for w in args if not w.startswith("--")]
         if subjects == ["HELD"]:
-            subjects = self.sim.held()
+            subjects = self.sim.held_ids()
         result = self.sim.command(
             kind,  # type: ignore[arg-type]
             *subjects,

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from dnslb.election.raft.consensus.core import Effects, RaftMember
-from dnslb.election.raft.consensus.lease import LAN, WAN
+from dnslb.election.raft.consensus.lease import LAN_TIMINGS, WAN_TIMINGS
 from dnslb.election.raft.consensus.log import RaftConfiguration, RaftLog, regular_command
 from dnslb.errors import CommandRefused
 from dnslb.model.current_time import Now
@@ -16,7 +16,7 @@ from tests.election.raft.memory_store import MemoryStore
 from tests.sim.cluster import Cluster
 from tests.sim.oracle import InvariantViolated
 
-HEAL_S = 20.0
+RECOVERY_S = 20.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +49,7 @@ class Plan:
     log: type[RaftLog] = RaftLog
 
 
-class Chaos:
+class FaultInjector:
     def __init__(self, plan: Plan) -> None:
         voters = 1 if plan.members else plan.size
         self.plan = plan
@@ -216,7 +216,7 @@ class Chaos:
 
     def _restart(self, node_id: str, down_s: float) -> None:
         if self.plan.mixed_timings:
-            self.cluster.nodes[node_id].timings = self.rng.choice([LAN, WAN])
+            self.cluster.nodes[node_id].timings = self.rng.choice([LAN_TIMINGS, WAN_TIMINGS])
         self.cluster.crash(node_id, down_s)
 
     def _crash_in_write(self) -> None:
@@ -391,7 +391,7 @@ class Chaos:
             self.fault_counts["copy"] += 1
             self.original_disk = (
                 node_id,
-                cluster.exchange_disk(node_id, backup, rng.uniform(0.05, 0.5)),
+                cluster.swap_disk(node_id, backup, rng.uniform(0.05, 0.5)),
             )
             cluster.call_later(rng.uniform(1, 4), self._restore_original_disk)
 
@@ -400,7 +400,7 @@ class Chaos:
             node_id, disk = self.original_disk
             self.original_disk = None
             self.cluster.add_trace(f"{node_id} has its own disk again")
-            self.cluster.exchange_disk(node_id, disk, 0.1)
+            self.cluster.swap_disk(node_id, disk, 0.1)
             self.cluster.call_later(0.1, self._back_up_disk)
 
     # -------------------------------------------------------------------------------- healing
@@ -417,9 +417,9 @@ class Chaos:
         for node in cluster.nodes.values():
             node.store.lose_next = 0
             node.store.is_full = False
-        if not cluster.run_until(self._is_caught_up, within_s=HEAL_S):
+        if not cluster.run_until(self._is_caught_up, within_s=RECOVERY_S):
             raise InvariantViolated(
-                f"no progress {HEAL_S} s after healing: {self.describe_cluster()}"
+                f"no progress {RECOVERY_S} s after healing: {self.describe_cluster()}"
             )
         cluster.oracle.check_final_state()
 

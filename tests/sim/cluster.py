@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 
 from dnslb.election.raft.consensus.context import RaftSettings
 from dnslb.election.raft.consensus.core import Effects, RaftMember
-from dnslb.election.raft.consensus.lease import CLOCK_DRIFT_MAX, LAN, RaftTimings
+from dnslb.election.raft.consensus.lease import CLOCK_DRIFT_MAX, LAN_TIMINGS, RaftTimings
 from dnslb.election.raft.consensus.log import (
     AcceptedRun,
     RaftConfiguration,
@@ -32,7 +32,7 @@ from tests.election.raft.memory_store import MemoryStore, PowerLost
 from tests.sim.oracle import Oracle
 
 CLUSTER_ID = "c1"
-TICK_LATE_S = 0.002
+TICK_DELAY_S = 0.002
 
 
 class NumberStateMachine:
@@ -69,7 +69,7 @@ class Node:
     timings: RaftTimings
     suspended_s: float = 0.0
     member: RaftMember | None = None
-    machine: NumberStateMachine = field(default_factory=NumberStateMachine)
+    state_machine: NumberStateMachine = field(default_factory=NumberStateMachine)
     paused_until: float = 0.0
     deferred_events: list[Callable[[RaftMember, Now], Effects]] = field(default_factory=list)
     start_count: int = 0
@@ -84,7 +84,7 @@ class Node:
 
 
 @dataclass
-class Links:
+class NetworkState:
     """The network's state.
 
     ``cut_pairs`` has the pairs (from, to) whose messages are dropped. Their streams eventually close,
@@ -110,7 +110,7 @@ class Cluster:
         size: int,
         voters: int,
         *,
-        timings: RaftTimings = LAN,
+        timings: RaftTimings = LAN_TIMINGS,
         compact_every: int = 40,
         member: type[RaftMember] = RaftMember,
         log: type[RaftLog] = RaftLog,
@@ -125,7 +125,7 @@ class Cluster:
         self.open_log = log
         self.forgets_names = forgets_names
         self.accepts_clones = accepts_clones
-        self.links = Links()
+        self.links = NetworkState()
         self.nodes: dict[str, Node] = {}
         self.streams: dict[tuple[str, str], int] = {}
         self.last_arrival: dict[tuple[str, str], float] = {}
@@ -196,7 +196,7 @@ class Cluster:
             return
         node.start_count += 1
         node.store = node.store.reopened() if node.start_count > 1 else node.store
-        node.machine = NumberStateMachine()
+        node.state_machine = NumberStateMachine()
         node.paused_until = 0.0
         node.is_refused = False
         rng = random.Random(node.rng.random())
@@ -205,7 +205,7 @@ class Cluster:
             log, now = self.open_log(node.store), node.now(self.true_s)
             self._count += 1
             log.begin_run(f"{self._count:016x}")
-            node.member = self.make_member(node_id, log, node.machine, settings, rng, now)
+            node.member = self.make_member(node_id, log, node.state_machine, settings, rng, now)
         except (PowerLost, StoreError):
             self.call_later(0.1, lambda: self.start(node_id))
             return
@@ -286,7 +286,7 @@ class Cluster:
             return
         local_delay_s = min(max(member.deadline() - node.now(self.true_s).mono, 0.0), 0.2)
         self.call_later(
-            local_delay_s / node.clock_rate + TICK_LATE_S + self.rng.random() * 0.005,
+            local_delay_s / node.clock_rate + TICK_DELAY_S + self.rng.random() * 0.005,
             lambda: self._schedule_tick(node, start_count),
         )
 
@@ -402,7 +402,7 @@ class Cluster:
                 self.break_stream(a, b)
         return not node.is_refused
 
-    def exchange_disk(self, node_id: str, store: MemoryStore, down_s: float) -> MemoryStore:
+    def swap_disk(self, node_id: str, store: MemoryStore, down_s: float) -> MemoryStore:
         """Its process ends, and the next one runs on this disk. Returns the one that it had."""
         node = self.nodes[node_id]
         old_store, node.store = node.store, store

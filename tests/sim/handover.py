@@ -108,12 +108,12 @@ class Member:
             is_leader=lambda: sim.leader == name,
             is_ready=lambda: name not in sim.not_ready,
             alerts=self.alerts,
-            record_event=lambda kind, message: sim.notes.append(message),
-            wanted_config=self._wanted_config,
+            record_event=lambda kind, message: sim.log_entries.append(message),
+            wanted_config=self._desired_config,
         )
         self.handover = Handover(self, context)
 
-    def _wanted_config(self):
+    def _desired_config(self):
         sim = self.sim
         if sim.leader != self.name or sim.active_digest in (None, self.settings.digest):
             return None
@@ -217,7 +217,7 @@ class HandoverSim:
     """When, and to whom."""
     failover_times_s: list = field(default_factory=list)
     """Seconds from the failure of an endpoint to its write."""
-    notes: list = field(default_factory=list)
+    log_entries: list = field(default_factory=list)
     probe_counts: Counter = field(default_factory=Counter)
 
     def start(self, nursery):

@@ -48,7 +48,7 @@ class Oracle:
         self.election_count = 0
         self._checked_commits: dict[str, int] = {}
         self._leader_terms: dict[str, int] = {}
-        self._matches: dict[tuple[str, str], tuple[int, int]] = {}
+        self._match_indexes: dict[tuple[str, str], tuple[int, int]] = {}
         self._checked_numbers: dict[str, tuple[list[int], int]] = {}
 
     def record_start(self, node: Node, member: RaftMember) -> None:
@@ -71,8 +71,8 @@ class Oracle:
         self._check_election(node, member)
         self._check_commits(node, member)
         if member.role == "leader":
-            self._check_matches(cluster, node, member)
-        self._check_machine(node)
+            self._check_match_indexes(cluster, node, member)
+        self._check_state_machine(node)
         self._check_lease(cluster, node, member)
         for completion in effects.proposal_results:
             key = (node.id, node.start_count, completion.ticket)
@@ -163,14 +163,14 @@ class Oracle:
                 f"{node.id} leads term {member.term} by {vote_count} votes of {len(entries)}"
             )
 
-    def _check_matches(self, cluster: Cluster, node: Node, member: RaftMember) -> None:
+    def _check_match_indexes(self, cluster: Cluster, node: Node, member: RaftMember) -> None:
         """Check that what a leader counts as acknowledged in its term is on the follower's disk."""
         for entry in member.configuration.members:
             match, peer = member.match_of(entry.id), cluster.nodes[entry.id]
             key = (node.id, entry.id)
-            if entry.id == node.id or self._matches.get(key) == (member.term, match):
+            if entry.id == node.id or self._match_indexes.get(key) == (member.term, match):
                 continue
-            self._matches[key] = (member.term, match)
+            self._match_indexes[key] = (member.term, match)
             disk_state = peer.store.latest_state
             if disk_state.hard_state.term != member.term or match < disk_state.entries[0].position:
                 continue
@@ -198,8 +198,8 @@ class Oracle:
                 )
         self._checked_commits[node.id] = max(checked_index, commit)
 
-    def _check_machine(self, node: Node) -> None:
-        node_numbers = node.machine.numbers
+    def _check_state_machine(self, node: Node) -> None:
+        node_numbers = node.state_machine.numbers
         checked_numbers, count = self._checked_numbers[node.id]
         if checked_numbers is not node_numbers:  # a snapshot brought it
             count = 0

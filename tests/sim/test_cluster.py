@@ -15,7 +15,7 @@ import pytest
 from dnslb.election.raft.consensus.core import RaftMember
 from dnslb.election.raft.consensus.log import RaftInvariantError, RaftLog
 from tests.sim import ablations
-from tests.sim.chaos import Chaos, Plan
+from tests.sim.chaos import FaultInjector, Plan
 from tests.sim.oracle import InvariantViolated
 
 
@@ -37,8 +37,8 @@ def plans(first_seed: int, count: int, fault_period_s: float) -> Iterator[Plan]:
         )
 
 
-def run(plan: Plan) -> Chaos:
-    chaos = Chaos(plan)
+def run(plan: Plan) -> FaultInjector:
+    chaos = FaultInjector(plan)
     try:
         chaos.run()
     except BaseException as e:
@@ -124,7 +124,7 @@ ABLATION_PLANS = {
         292, size=3, mixed_timings=True, fault_s=0.3, log=ablations.ForgetsTheLongestLease
     ),
     "1.4 a vote carries what is left of a promise": SHORT_PLAN(
-        25, size=3, faulty_network=True, member=ablations.WaitsForNobody
+        25, size=3, faulty_network=True, member=ablations.IgnoresPromises
     ),
     "1.5 a released lease is over": SHORT_PLAN(4, size=7, member=ablations.WritesOnAfterRelease),
     "1.6 haste is no release": SHORT_PLAN(2, member=ablations.ForgetsPromisesAtTheEndOfAStream),
@@ -166,7 +166,7 @@ ABLATION_PLANS = {
 @pytest.mark.parametrize("rule", ABLATION_PLANS)
 def test_omitting_any_safety_rule_breaks_an_invariant(rule: str) -> None:
     with pytest.raises((InvariantViolated, RaftInvariantError)):
-        Chaos(ABLATION_PLANS[rule]).run()
+        FaultInjector(ABLATION_PLANS[rule]).run()
     # The same run with the rule finds nothing: it is the rule that counts.
     intact_plan = replace(ABLATION_PLANS[rule], member=RaftMember, log=RaftLog)
     run(replace(intact_plan, lazy_disks=0, forgets_names=False, accepts_clones=False))

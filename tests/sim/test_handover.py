@@ -174,7 +174,7 @@ def test_leader_whose_writes_hang_hands_over_although_its_probes_pass(members, i
     sim = simulate(HandoverSim(hanging_writes(*members), is_watched=is_watched), 300)
     assert successors(sim) == ["m2", "m3"][: len(members)]
     assert sim.failover_times_s[0] <= len(members) * (2 * TIMEOUT_S + 20)
-    assert sim.notes[0].endswith("the DNS provider: no response to an update")
+    assert sim.log_entries[0].endswith("the DNS provider: no response to an update")
     assert list(sim.members["m1"].alerts._alerts) == [("provider-unreachable", "m1")]
 
 
@@ -263,7 +263,7 @@ def test_fault_that_follows_the_leader_backs_off_across_members():
 def test_failed_handover_is_logged_and_backs_off():
     sim = simulate(HandoverSim(outage(DOWN, "m1"), failing_successors=("m2", "m3")), 200)
     assert sim.attempts == 3
-    assert sim.notes[0] == (
+    assert sim.log_entries[0] == (
         "m1 tried to hand over the leadership because it cannot reach the DNS provider: "
         "no route to host; the handover failed: it did not catch up"
     )
@@ -340,7 +340,7 @@ def test_leader_without_the_active_configuration_hands_over_once(kind):
     sim = simulate(HandoverSim(misconfigured=("m1", "m2"), active_digest="same", **kind), 300)
     assert successors(sim) == ["m3"]
     assert sim.handovers[0][0] < 15
-    assert sim.notes == [
+    assert sim.log_entries == [
         "m1 handed the leadership over to m3 because it does not have the active configuration"
     ]
 
@@ -375,4 +375,4 @@ def test_failed_handover_for_the_active_configuration_is_not_repeated_in_the_ter
         300,
     )
     assert sim.attempts == 1
-    assert sim.notes[0].endswith("the handover failed: it did not catch up")
+    assert sim.log_entries[0].endswith("the handover failed: it did not catch up")

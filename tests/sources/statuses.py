@@ -10,13 +10,13 @@ from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.receiver.codec import MatchedVotes, WireMonitors
 
-HTTP = Monitor("http", "10.0.0.1", 80)
-TCP = Monitor("tcp", "10.0.0.1", 80)
+HTTP_MONITOR = Monitor("http", "10.0.0.1", 80)
+TCP_MONITOR = Monitor("tcp", "10.0.0.1", 80)
 OTHER_TCP = Monitor("tcp", "10.0.0.2", 443)
 IPV6 = Monitor("tcp", "2001:db8::1", 443)
-READY = Monitor("http", "10.0.0.2", 443, path="/ready")
+READY_MONITOR = Monitor("http", "10.0.0.2", 443, path="/ready")
 
-BLANK = {"IP": "", "Port": 0, "Healthy": False, "Message": "", "DidChange": False}
+EMPTY_STATUS = {"IP": "", "Port": 0, "Healthy": False, "Message": "", "DidChange": False}
 
 # Bytes of all kinds: garbage, JSON of any shape, and lists that are nearly right.
 VALUES = st.recursive(
@@ -24,7 +24,7 @@ VALUES = st.recursive(
     lambda inner: st.lists(inner, max_size=3) | st.dictionaries(st.text(max_size=5), inner),
     max_leaves=6,
 )
-URLS = st.text("htps:/.[]019-_ é\n", max_size=20) | st.sampled_from([HTTP.url, IPV6.url])
+URLS = st.text("htps:/.[]019-_ é\n", max_size=20) | st.sampled_from([HTTP_MONITOR.url, IPV6.url])
 ENTRIES = st.fixed_dictionaries(
     {},
     optional={
@@ -32,7 +32,7 @@ ENTRIES = st.fixed_dictionaries(
         "Port": st.sampled_from([0, 80]) | VALUES,
         "Healthy": st.booleans() | VALUES,
         "Message": VALUES,
-        "id": st.sampled_from([HTTP.id, "x"]) | VALUES,
+        "id": st.sampled_from([HTTP_MONITOR.id, "x"]) | VALUES,
         "url": URLS | VALUES,
         "interval": st.floats() | VALUES,
         "expect": st.lists(st.integers(), max_size=3) | VALUES,
@@ -47,7 +47,7 @@ BODIES = (
 )
 
 
-def wire(*monitors: Monitor, slots: tuple[int, ...] | None = None) -> WireMonitors:
+def to_wire(*monitors: Monitor, slots: tuple[int, ...] | None = None) -> WireMonitors:
     return WireMonitors(MonitorList(monitors, slots or tuple(range(len(monitors)))))
 
 

@@ -17,8 +17,8 @@ from tests.doubles import replay
 from tests.doubles.replay import RecordedReport, read_recording, write_report
 from tests.reasons import decode_reasons
 
-WEB = Monitor("http", "192.0.2.1", 80)
-MAIL = Monitor("tcp", "2001:db8::1", 25)
+WEB_MONITOR = Monitor("http", "192.0.2.1", 80)
+MAIL_MONITOR = Monitor("tcp", "2001:db8::1", 25)
 OTHER_TCP = Monitor("tcp", "192.0.2.9", 80)
 LINE = {"at": 1.5, "agent": "fra-1", "votes": {"http://192.0.2.1:80": "up"}}
 
@@ -35,19 +35,19 @@ def test_recording_is_parsed_into_reports() -> None:
         line(
             at=2,
             agent="ber 1",
-            votes={WEB.url: "down", "tcp://[2001:DB8::1]:25": "unknown"},
-            messages={WEB.url: "connection refused"},
+            votes={WEB_MONITOR.url: "down", "tcp://[2001:DB8::1]:25": "unknown"},
+            messages={WEB_MONITOR.url: "connection refused"},
             complete=False,
         )
     }
 """
     assert read_recording(text, "tuesday") == (
-        RecordedReport(1.5, "fra-1", {WEB.url: UP}),
+        RecordedReport(1.5, "fra-1", {WEB_MONITOR.url: UP}),
         RecordedReport(
             2.0,
             "ber 1",
-            {WEB.url: DOWN, MAIL.url: UNKNOWN},
-            {WEB.url: "connection refused"},
+            {WEB_MONITOR.url: DOWN, MAIL_MONITOR.url: UNKNOWN},
+            {WEB_MONITOR.url: "connection refused"},
             complete=False,
         ),
     )
@@ -58,8 +58,10 @@ def test_empty_recording_is_valid() -> None:
 
 
 def test_recorded_votes_are_mapped_to_monitor_list_positions() -> None:
-    entry = RecordedReport(0, "a", {MAIL.url: DOWN, WEB.url: UP}, {MAIL.url: "gone"})
-    monitors = MonitorList((WEB, OTHER_TCP, MAIL))
+    entry = RecordedReport(
+        0, "a", {MAIL_MONITOR.url: DOWN, WEB_MONITOR.url: UP}, {MAIL_MONITOR.url: "gone"}
+    )
+    monitors = MonitorList((WEB_MONITOR, OTHER_TCP, MAIL_MONITOR))
     assert entry.in_monitor_order(monitors) == (
         bytes([UP, UNKNOWN, DOWN]),
         decode_reasons({2: "gone"}),
@@ -87,12 +89,18 @@ def test_recorded_votes_are_mapped_to_monitor_list_positions() -> None:
         (line(agent=""), '"agent" is not 1 to 255 characters long'),
         (line(agent="a" * 256), '"agent" is not 1 to 255 characters long'),
         (line(votes=[]), '"votes" is not an object with a text for each monitor'),
-        (line(votes={WEB.url: 1}), "in \"votes\", what stands for 'http://192.0.2.1:80' is not"),
-        (line(votes={WEB.url: "UP"}), f"the vote for {WEB.url} is none of unknown, up, down"),
+        (
+            line(votes={WEB_MONITOR.url: 1}),
+            "in \"votes\", what stands for 'http://192.0.2.1:80' is not",
+        ),
+        (
+            line(votes={WEB_MONITOR.url: "UP"}),
+            f"the vote for {WEB_MONITOR.url} is none of unknown, up, down",
+        ),
         (line(votes={"www": "up"}), "invalid endpoint 'www': expected protocol://address:port"),
         (
             line(votes={"tcp://[2001:db8::1]:25": "up", "tcp://[2001:DB8::1]:25": "up"}),
-            f'"votes" names {MAIL.url} twice',
+            f'"votes" names {MAIL_MONITOR.url} twice',
         ),
         (line(messages="x"), '"messages" is not an object with a text for each monitor'),
         (line(complete=1), '"complete" is neither true nor false'),
@@ -112,8 +120,8 @@ def test_the_number_of_reports_is_bounded(monkeypatch: pytest.MonkeyPatch) -> No
 
 
 def test_messages_are_sanitized_and_truncated() -> None:
-    (entry,) = read_recording(line(messages={WEB.url: "a\x1b[2J\n" + "x" * 1000}), "rec")
-    message = entry.messages[WEB.url]
+    (entry,) = read_recording(line(messages={WEB_MONITOR.url: "a\x1b[2J\n" + "x" * 1000}), "rec")
+    message = entry.messages[WEB_MONITOR.url]
     assert message.startswith("a [2J x")
     assert len(message) == MESSAGE_LENGTH_MAX
 
@@ -125,7 +133,8 @@ def test_messages_are_sanitized_and_truncated() -> None:
         lambda inner: (
             st.lists(inner)
             | st.dictionaries(
-                st.sampled_from(["at", "agent", "votes", "messages", "complete", WEB.url]), inner
+                st.sampled_from(["at", "agent", "votes", "messages", "complete", WEB_MONITOR.url]),
+                inner,
             )
         ),
         max_leaves=8,
@@ -139,7 +148,7 @@ def test_any_text_reads_or_is_refused(text: str) -> None:
 def test_report_survives_recording_round_trip() -> None:
     report = Report(
         "fra-1",
-        MonitorList((WEB, MAIL, OTHER_TCP)),
+        MonitorList((WEB_MONITOR, MAIL_MONITOR, OTHER_TCP)),
         bytes([UP, DOWN, UNKNOWN]),
         arrived_mono=103.25,
         arrived_wall=0.0,
@@ -155,8 +164,8 @@ def test_report_survives_recording_round_trip() -> None:
 
 def test_monitors_of_one_url_that_disagree_are_written_as_unknown() -> None:
     vhost_monitor = Monitor("http", "192.0.2.1", 80, host_header="www.example.org")
-    monitors = MonitorList((WEB, vhost_monitor))
+    monitors = MonitorList((WEB_MONITOR, vhost_monitor))
     for votes, expected in (([UP, UP], UP), ([UP, DOWN], UNKNOWN)):
         report = Report("a", monitors, bytes(votes), arrived_mono=0.0, arrived_wall=0.0)
         (entry,) = read_recording(write_report(report, since_mono=0.0), "rec")
-        assert entry.votes == {WEB.url: expected}
+        assert entry.votes == {WEB_MONITOR.url: expected}

@@ -17,12 +17,12 @@ from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
 from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 from tests.doubles import replay
-from tests.doubles.replay import RecordedReport, Replay
+from tests.doubles.replay import RecordedReport, ReplaySource
 from tests.reasons import reason_texts
 
-WEB = Monitor("http", "192.0.2.1", 80)
-MAIL = Monitor("tcp", "192.0.2.2", 25)
-MONITORS = MonitorList((WEB, MAIL))
+WEB_MONITOR = Monitor("http", "192.0.2.1", 80)
+MAIL_MONITOR = Monitor("tcp", "192.0.2.2", 25)
+MONITORS = MonitorList((WEB_MONITOR, MAIL_MONITOR))
 
 
 @contextlib.asynccontextmanager
@@ -36,7 +36,7 @@ async def run_replay(
         reports.append(report)
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(Replay(entries, clock=FakeClock()).run, deliver, monitors)
+        nursery.start_soon(ReplaySource(entries, clock=FakeClock()).run, deliver, monitors)
         yield reports
         nursery.cancel_scope.cancel()
 
@@ -44,9 +44,9 @@ async def run_replay(
 async def test_reports_are_delivered_at_recorded_times(autojump_clock: MockClock) -> None:
     await trio.sleep(100)
     entries = (
-        RecordedReport(0.0, "a", {WEB.url: UP}, complete=False),
-        RecordedReport(5.0, "b", {WEB.url: DOWN}, {WEB.url: "connection refused"}),
-        RecordedReport(5.0, "a", {WEB.url: UP, MAIL.url: UP}),
+        RecordedReport(0.0, "a", {WEB_MONITOR.url: UP}, complete=False),
+        RecordedReport(5.0, "b", {WEB_MONITOR.url: DOWN}, {WEB_MONITOR.url: "connection refused"}),
+        RecordedReport(5.0, "a", {WEB_MONITOR.url: UP, MAIL_MONITOR.url: UP}),
         RecordedReport(3600.0, "a", {}),
     )
     async with run_replay(Watchable(MONITORS), *entries) as reports:
@@ -68,15 +68,15 @@ async def test_changed_monitor_list_redelivers_latest_reports_with_their_age(
 ) -> None:
     monitors = Watchable(MONITORS)
     entries = (
-        RecordedReport(0.0, "a", {WEB.url: UP, MAIL.url: UP}),
-        RecordedReport(1.0, "a", {WEB.url: UP, MAIL.url: DOWN}),
-        RecordedReport(2.0, "b", {MAIL.url: UP}),
-        RecordedReport(100.0, "b", {MAIL.url: DOWN}),
+        RecordedReport(0.0, "a", {WEB_MONITOR.url: UP, MAIL_MONITOR.url: UP}),
+        RecordedReport(1.0, "a", {WEB_MONITOR.url: UP, MAIL_MONITOR.url: DOWN}),
+        RecordedReport(2.0, "b", {MAIL_MONITOR.url: UP}),
+        RecordedReport(100.0, "b", {MAIL_MONITOR.url: DOWN}),
     )
     async with run_replay(monitors, *entries) as reports:
         await trio.sleep(10)
         reports.clear()
-        monitors.set(MonitorList((MAIL,)))
+        monitors.set(MonitorList((MAIL_MONITOR,)))
         await trio.sleep(1)
         assert {(r.agent, r.votes, r.age_s, r.seen_mono) for r in reports} == {
             ("a", bytes([DOWN]), 9.0, 1.0),
@@ -97,18 +97,18 @@ async def test_list_change_during_delivery_is_not_missed(autojump_clock: MockClo
         reports.append(report)
         await trio.sleep(0.5)  # slower than any real one
 
-    entries = [RecordedReport(0.0, agent, {WEB.url: UP}) for agent in ("a", "b")]
+    entries = [RecordedReport(0.0, agent, {WEB_MONITOR.url: UP}) for agent in ("a", "b")]
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(Replay(entries, clock=FakeClock()).run, deliver, monitors)
+        nursery.start_soon(ReplaySource(entries, clock=FakeClock()).run, deliver, monitors)
         await trio.sleep(5)
-        monitors.set(MonitorList((MAIL,)))
+        monitors.set(MonitorList((MAIL_MONITOR,)))
         await trio.sleep(0.1)
-        monitors.set(MonitorList((WEB,)))
+        monitors.set(MonitorList((WEB_MONITOR,)))
         await trio.sleep(5)
         nursery.cancel_scope.cancel()
     latest_reports = {report.agent: report for report in reports}
     assert {report.votes for report in latest_reports.values()} == {bytes([UP])}
-    assert {report.monitors for report in latest_reports.values()} == {MonitorList((WEB,))}
+    assert {report.monitors for report in latest_reports.values()} == {MonitorList((WEB_MONITOR,))}
 
 
 async def test_recording_is_replayed_from_file(tmp_path: Path, autojump_clock: MockClock) -> None:
@@ -120,7 +120,7 @@ async def test_recording_is_replayed_from_file(tmp_path: Path, autojump_clock: M
         reports.append(report)
 
     with trio.move_on_after(5):
-        await Replay.from_file(path, clock=FakeClock()).run(deliver, Watchable(MONITORS))
+        await ReplaySource.from_file(path, clock=FakeClock()).run(deliver, Watchable(MONITORS))
     assert [report.votes for report in reports] == [bytes([UP, UNKNOWN])]
 
 
@@ -129,13 +129,13 @@ def test_missing_malformed_or_oversized_file_is_rejected(
 ) -> None:
     path = tmp_path / "rec.jsonl"
     with pytest.raises(ConfigError, match=r"rec.jsonl cannot be read: No such file"):
-        Replay.from_file(path)
+        ReplaySource.from_file(path)
     path.write_bytes(b'{"at": \xff}')
     with pytest.raises(ConfigError, match=r"rec.jsonl is not UTF-8 text \(byte 7\)"):
-        Replay.from_file(path)
+        ReplaySource.from_file(path)
     path.write_text("[]")
     with pytest.raises(ConfigError, match=r"rec.jsonl, line 1: expected an object"):
-        Replay.from_file(path)
+        ReplaySource.from_file(path)
     monkeypatch.setattr(replay, "BYTES_MAX", 1)
     with pytest.raises(ConfigError, match=r"rec.jsonl is larger than 1 bytes"):
-        Replay.from_file(path)
+        ReplaySource.from_file(path)

@@ -27,4 +27,4 @@ __all__ = [
 def pytest_collection_finish(session: pytest.Session) -> None:
     """Preload dnslb in each xdist worker, before a test can change the environment."""
     if hasattr(session.config, "workerinput"):
-        daemons.prepare()
+        daemons.preload()

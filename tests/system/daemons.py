@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import IO, Any
 
 from tests.patience import WAIT_TIMEOUT_S
-from tests.system.faults.network import HOST_NETNS, NetNamespace, enter
+from tests.system.faults.network import HOST_NETNS, NetNamespace, enter_namespace
 
 ROOT = Path(__file__).resolve().parents[2]
 PRELOADS = (
@@ -137,7 +137,7 @@ def ctl(socket: Path, *argv: str) -> subprocess.CompletedProcess[str]:
     return run("--socket", str(socket), *argv, program="dnslbctl", environ=environ)
 
 
-def prepare() -> None:
+def preload() -> None:
     """Start preloading what most tests need."""
     _server(PRELOADS)
     _server(OCTODNS_PRELOADS)
@@ -214,7 +214,7 @@ def report_exits(status_sockets: dict[int, socket.socket]) -> None:
 def set_up_child(request: bytes, files: list[int]) -> None:
     program, argv, preset, (directory, namespaces), environment = json.loads(request)
     for namespace in namespaces:
-        enter(namespace)
+        enter_namespace(namespace)
     for target_fd, file in zip((1, 2, 0), files[1:], strict=False):
         os.dup2(file, target_fd)
     for file in files:
@@ -229,7 +229,7 @@ def set_up_child(request: bytes, files: list[int]) -> None:
     if program == "dnslb":
         from dnslb.daemon import process
 
-        process.EXIT_S_MAX = EXIT_S_MAX
+        process.EXIT_TIMEOUT_S = EXIT_S_MAX
     if preset:
         PRESETS[preset]()
 
@@ -239,7 +239,7 @@ def relax_leader_timeout() -> None:
     from dnslb.election.raft.consensus import lease
     from dnslb.election.raft.status import local_alerts
 
-    lease.PROFILES["wan"] = lease.RaftTimings(
+    lease.TIMING_PROFILES["wan"] = lease.RaftTimings(
         election_s_min=4.0, election_s_max=6.0, heartbeat_s=0.25, lease_s=4.0
     )
     # Elections take three times as long as with the real profile.

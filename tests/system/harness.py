@@ -23,7 +23,7 @@ from tests.system.faults.network import HOST_NETNS, NetNamespace
 from tests.system.upgrades.releases import Release
 
 CLI = (sys.executable, "-c", "from dnslb.cli.main import cli; cli()")
-CTL = (sys.executable, "-m", "dnslbctl")
+CTL_COMMAND = (sys.executable, "-m", "dnslbctl")
 ZONE = """\
 $TTL 300
 @ IN SOA ns.example.org. host.example.org. ( 7 3600 600 86400 300 )
@@ -111,7 +111,7 @@ class DaemonHarness:
         self.zone.write_text(ZONE)
         self.options: dict[str, object] = {"up-after": 0.2, **lb}
         self.more = ""
-        self.publisher = publisher or f'provider = "file"\nfile-dir = "{self.zone.parent}"\n'
+        self.provider_toml = publisher or f'provider = "file"\nfile-dir = "{self.zone.parent}"\n'
         self.configure()
 
     def configure(self) -> None:
@@ -120,7 +120,7 @@ class DaemonHarness:
             for i, e in enumerate(self.endpoints, 1)
         )
         options = "\n".join(f"{key} = {json.dumps(value)}" for key, value in self.options.items())
-        publisher = self.publisher
+        publisher = self.provider_toml
         if "verify-servers" not in publisher + self.more:
             # The default is to query the system's resolver for the zone's name servers.
             publisher += 'verify-servers = "off"\n'
@@ -197,7 +197,7 @@ class DaemonHarness:
         (alert,) = alerts
         return alert
 
-    def wait_answer(self, *octets: str) -> None:
+    def wait_octets(self, *octets: str) -> None:
         """Wait until the file has these addresses, and the daemon knows that it wrote them."""
         self.wait(lambda: self.zone_octets() == set(octets) == self._reported_octets())
 

@@ -82,10 +82,10 @@ class FakeServerFinder(ServerFinder):
         super().__init__(DnsQueryClient())
         self.result = ZoneServers(servers)
         self.errors: list[str] = []
-        self.searches = 0
+        self.lookup_count = 0
 
     async def find(self, zone: str) -> ZoneServers:
-        self.searches += 1
+        self.lookup_count += 1
         await trio.sleep(0.001)
         if self.errors:
             raise NameServersUnknown(self.errors.pop(0))
@@ -109,7 +109,7 @@ class VerifierHarness:
         self.reports.append(report)
         self.report_times.append(trio.current_time() - self.started_at)
 
-    def applied(
+    def report_applied(
         self, *keys: RRsetKey, values: tuple[str, ...] = NEW, plan_id: str | None = "plan"
     ) -> dict[RRsetKey, ExpectedRRset]:
         now = FakeClock().now()
@@ -123,7 +123,7 @@ class VerifierHarness:
     def expect(
         self, *keys: RRsetKey, values: tuple[str, ...] = NEW
     ) -> dict[RRsetKey, ExpectedRRset]:
-        expected = self.applied(*keys, values=values)
+        expected = self.report_applied(*keys, values=values)
         self.watch.expect_nowait(ZONE, expected)
         return expected
 
@@ -132,5 +132,5 @@ class VerifierHarness:
         return [entry.expected.key for report in self.reports for entry in report.seen]
 
     @property
-    def lagging(self) -> tuple[ServerLag, ...]:
+    def lagging_servers(self) -> tuple[ServerLag, ...]:
         return self.reports[-1].lagging if self.reports else ()

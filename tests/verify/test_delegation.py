@@ -9,7 +9,13 @@ from trio.testing import MockClock
 from dnslb.model.dns.records import RRsetKey
 from dnslb.net.clock import FakeClock
 from dnslb.net.dns.wire import DnsResponse
-from dnslb.verify.delegation import DELEGATED, FIRST_S, INTERVAL_S, SIGNATURES, DelegationChecker
+from dnslb.verify.delegation import (
+    DELEGATED_ELSEWHERE,
+    FIRST_S,
+    INTERVAL_S,
+    SIGNATURES_EXPIRED,
+    DelegationChecker,
+)
 from dnslb.verify.dns_query import NameServer, Question
 from tests.providers.alert_recorder import AlertRecorder
 from tests.verify.expected_records import FakeRecords
@@ -91,7 +97,7 @@ async def test_zone_delegated_elsewhere_alerts_until_delegation_is_fixed(
         f"{ZONE} is delegated to ns1.elsewhere.test, which returns {OLD[0]} (TTL 60) for {key()}. "
         "Clients do not get the records that dnslb writes, so failover has no effect"
     )
-    assert hierarchy.alerts.alerts == {(DELEGATED, ZONE): ("warning", message)}
+    assert hierarchy.alerts.alerts == {(DELEGATED_ELSEWHERE, ZONE): ("warning", message)}
     hierarchy.parent_records = (f"{ZONE}. 60 IN NS NS1.example.org.",)
     await trio.sleep(3 * FIRST_S)
     assert hierarchy.alerts.alerts == {}
@@ -127,7 +133,7 @@ async def test_cname_counts_as_served_if_the_resolver_returns_the_addresses_of_i
     hierarchy.records.rrsets[name] = {RRsetKey(name, "CNAME"): ("a.cdn.example.",)}
     hierarchy.resolved_ips = (resolved_ip,)
     await trio.sleep(FIRST_S + 1)
-    assert ((DELEGATED, ZONE) in hierarchy.alerts.alerts) == has_alert
+    assert ((DELEGATED_ELSEWHERE, ZONE) in hierarchy.alerts.alerts) == has_alert
 
 
 @pytest.mark.parametrize(
@@ -139,7 +145,7 @@ async def test_expired_signatures_alert_only_if_parent_has_ds_record(
     hierarchy.parent_records = tuple(filter(None, (f"{ZONE}. 60 IN NS ns1.example.org.", ds)))
     hierarchy.soa = (*hierarchy.soa[:1], rrsig(days))
     await trio.sleep(FIRST_S + 1)
-    assert [kind for kind, _ in hierarchy.alerts.alerts] == [SIGNATURES] * has_alert
+    assert [kind for kind, _ in hierarchy.alerts.alerts] == [SIGNATURES_EXPIRED] * has_alert
     query_count = len(hierarchy.queried_ips)
     await trio.sleep(INTERVAL_S / 2)
     assert (len(hierarchy.queried_ips) > query_count) == has_alert

@@ -34,12 +34,12 @@ async def query_www(server: NameServer, limit_s: float = 5.0) -> Answer:
     return await DnsQueryClient().query(server, Question("www.example.org", "A"), limit_s)
 
 
-def other_question(wire: bytes) -> bytes:
+def wrong_question_reply(wire: bytes) -> bytes:
     query = dns.message.make_query("mail.example.org", "A", id=int.from_bytes(wire[:2], "big"))
     return valid_reply(query.to_wire(), record="60 IN A 192.0.2.66")
 
 
-def other_id(wire: bytes) -> bytes:
+def wrong_id_reply(wire: bytes) -> bytes:
     reply = valid_reply(wire, record="60 IN A 192.0.2.66")
     return bytes([reply[0] ^ 1]) + reply[1:]
 
@@ -55,7 +55,13 @@ async def test_query_returns_records(nursery: trio.Nursery) -> None:
 
 async def test_responses_that_do_not_match_query_are_ignored(nursery: trio.Nursery) -> None:
     """A blind attacker could send these before the server responds."""
-    forgeries = (other_question, other_id, not_a_response, lambda _: b"", lambda wire: wire[:7])
+    forgeries = (
+        wrong_question_reply,
+        wrong_id_reply,
+        not_a_response,
+        lambda _: b"",
+        lambda wire: wire[:7],
+    )
     server = await ScriptedServer(
         lambda wire: [*(f(wire) for f in forgeries), valid_reply(wire)]
     ).start(nursery)
@@ -119,20 +125,20 @@ async def test_truncated_response_is_retried_over_tcp(nursery: trio.Nursery) -> 
 
 async def test_mismatched_tcp_response_is_rejected(nursery: trio.Nursery) -> None:
     fake_server = ScriptedServer(
-        lambda wire: [valid_reply(wire, "QR AA TC", "")], lambda wire: [other_id(wire)]
+        lambda wire: [valid_reply(wire, "QR AA TC", "")], lambda wire: [wrong_id_reply(wire)]
     )
     assert await query_www(await fake_server.start(nursery)) == QueryFailure(
         "returns an invalid response over TCP"
     )
 
 
-NO_TCP = "sends a truncated UDP response and does not respond over TCP"
+NO_TCP_ERROR = "sends a truncated UDP response and does not respond over TCP"
 
 
 async def test_closed_tcp_connection_is_a_query_failure(nursery: trio.Nursery) -> None:
     fake_server = ScriptedServer(lambda wire: [valid_reply(wire, "QR AA TC", "")], lambda _: [])
     assert await query_www(await fake_server.start(nursery)) == QueryFailure(
-        f"{NO_TCP} (closes the connection)"
+        f"{NO_TCP_ERROR} (closes the connection)"
     )
 
 
@@ -142,7 +148,7 @@ async def test_query_without_response_times_out(
 ) -> None:
     replies = (lambda wire: [valid_reply(wire, "QR AA TC", "")]) if by_tcp else (lambda _: [])
     server = await ScriptedServer(replies, hangs=True).start(nursery)
-    message = NO_TCP if by_tcp else "does not respond within 0.05 s"
+    message = NO_TCP_ERROR if by_tcp else "does not respond within 0.05 s"
     assert await query_www(server, 1.0 if by_tcp else 0.05) == QueryFailure(message)
 
 

@@ -9,7 +9,7 @@ from trio.testing import MockClock
 
 from dnslb.net.dns.wire import DnsResponse
 from dnslb.verify.dns_query import NameServer, QueryFailure, Question
-from dnslb.verify.https_hints import STALE_HINT_KIND, HttpsHintChecker, hints_in
+from dnslb.verify.https_hints import STALE_HINT_KIND, HttpsHintChecker, hinted_ips
 from tests.providers.alert_recorder import AlertRecorder
 from tests.verify.expected_records import FakeRecords
 from tests.verify.harness import ZONE, key
@@ -77,6 +77,6 @@ async def test_down_address_in_https_hint_alerts_until_recovered_or_removed(
 )
 def test_hints_are_read_as_dnspython_writes_them(text: str, expected: set[str]) -> None:
     wire = dns.rdata.from_text("IN", "HTTPS", text).to_wire()
-    assert set(hints_in(wire)) == expected
+    assert set(hinted_ips(wire)) == expected
     for end in range(len(wire)):
-        assert set(hints_in(wire[:end])) <= expected
+        assert set(hinted_ips(wire[:end])) <= expected

@@ -20,7 +20,7 @@ ALLOW_TRANSFER = "allow-transfer { any; };"
 
 
 @pytest.fixture(autouse=True)
-def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
+def no_grace_period(monkeypatch: pytest.MonkeyPatch) -> None:
     """Report lagging servers at once, so that no test waits for real seconds."""
     monkeypatch.setattr(propagation, "REPORT_AFTER_S", 0.0)
 
@@ -69,14 +69,14 @@ async def test_a_secondary_lags_until_it_transfers(
     await verifier.wait_until(lambda: verifier.verified_keys == [KEY])
     publish(primary, "192.0.2.2")
     verifier.expect("192.0.2.2")
-    await verifier.wait_until(lambda: server_label(replica) in verifier.lagging)
-    assert verifier.lagging == {
+    await verifier.wait_until(lambda: server_label(replica) in verifier.lagging_servers)
+    assert verifier.lagging_servers == {
         server_label(replica): "returns 192.0.2.1 (TTL 60) for www.example.org A"
     }
     assert verifier.verified_keys == [KEY]
     replica.rndc("retransfer", ZONE)
     await verifier.wait_until(lambda: verifier.verified_keys == [KEY, KEY])
-    assert verifier.lagging == {}
+    assert verifier.lagging_servers == {}
 
 
 async def test_server_that_is_down_or_refuses_yields_no_records(
@@ -88,8 +88,8 @@ async def test_server_that_is_down_or_refuses_yields_no_records(
     other_server = named(NamedZone("example.net"))
     verifier = LiveVerifier(nursery, finder_for(primary, down_server, other_server))
     verifier.expect("192.0.2.1")
-    await verifier.wait_until(lambda: len(verifier.lagging) == 2)
-    assert verifier.lagging == {
+    await verifier.wait_until(lambda: len(verifier.lagging_servers) == 2)
+    assert verifier.lagging_servers == {
         server_label(down_server): "does not respond (connection refused)",
         server_label(other_server): "returns REFUSED",
     }
@@ -97,7 +97,9 @@ async def test_server_that_is_down_or_refuses_yields_no_records(
     down_server.start()
     # It may have been killed before the first transfer was on its disk.
     down_server.rndc("retransfer", ZONE)
-    await verifier.wait_until(lambda: list(verifier.lagging) == [server_label(other_server)])
+    await verifier.wait_until(
+        lambda: list(verifier.lagging_servers) == [server_label(other_server)]
+    )
     assert verifier.verified_keys == []
 
 
@@ -118,8 +120,8 @@ async def test_name_servers_and_addresses_are_discovered_from_primary(
     await verifier.wait_until(lambda: verifier.verified_keys == [KEY])
     assert verifier.reports[-1].unasked == ("ns9.example.net has no address",)
     verifier.expect("192.0.2.2")
-    await verifier.wait_until(lambda: bool(verifier.lagging))
-    assert list(verifier.lagging) == [f"ns1.example.org (127.0.0.1:{primary.port})"]
+    await verifier.wait_until(lambda: bool(verifier.lagging_servers))
+    assert list(verifier.lagging_servers) == [f"ns1.example.org (127.0.0.1:{primary.port})"]
 
 
 async def test_zone_without_known_name_servers_is_unverified(
@@ -146,8 +148,8 @@ async def test_delegated_name_gets_no_authoritative_response(
     primary = named(NamedZone(ZONE, "sub NS ns1\n"))
     verifier = LiveVerifier(nursery, finder_for(primary))
     verifier.expect("192.0.2.1", name="www.sub.example.org")
-    await verifier.wait_until(lambda: bool(verifier.lagging))
-    assert "non-authoritative" in verifier.lagging[server_label(primary)]
+    await verifier.wait_until(lambda: bool(verifier.lagging_servers))
+    assert "non-authoritative" in verifier.lagging_servers[server_label(primary)]
 
 
 async def test_response_too_long_for_udp_is_fetched_by_tcp(
@@ -172,6 +174,6 @@ async def test_removed_name_counts_as_absent_despite_wildcard(
     await verifier.wait_until(lambda: verifier.verified_keys == [KEY])
     publish(primary)
     verifier.expect()
-    await verifier.wait_until(lambda: list(verifier.lagging) == [server_label(replica)])
+    await verifier.wait_until(lambda: list(verifier.lagging_servers) == [server_label(replica)])
     replica.rndc("retransfer", ZONE)
     await verifier.wait_until(lambda: verifier.verified_keys == [KEY, KEY])

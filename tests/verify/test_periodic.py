@@ -8,7 +8,7 @@ from trio.testing import MockClock
 
 from dnslb.model.dns.records import RRsetKey
 from dnslb.net.clock import FakeClock
-from dnslb.verify.periodic import NAME_S_MIN, QUICK_ROUND_S, ROUND_S, PeriodicChecker
+from dnslb.verify.periodic import NAME_S_MIN, QUICK_SCAN_PERIOD_S, SCAN_PERIOD_S, PeriodicChecker
 from tests.verify.expected_records import FakeRecords
 from tests.verify.harness import NEW, NO_RESPONSE, NS1, NS2, OLD, ZONE, VerifierHarness, key
 
@@ -32,7 +32,7 @@ def verification(nursery: trio.Nursery, records: FakeRecords) -> VerifierHarness
 async def test_correct_record_costs_one_query_per_round_and_no_report(
     verification: VerifierHarness, autojump_clock: MockClock
 ) -> None:
-    await trio.sleep(10 * ROUND_S + 1)
+    await trio.sleep(10 * SCAN_PERIOD_S + 1)
     assert verification.servers.query_counts == {NS1: 10, NS2: 10}
     assert verification.reports == []
 
@@ -40,18 +40,20 @@ async def test_correct_record_costs_one_query_per_round_and_no_report(
 async def test_a_server_that_lost_a_record_lags_until_it_has_it(
     verification: VerifierHarness, records: FakeRecords, autojump_clock: MockClock
 ) -> None:
-    await trio.sleep(ROUND_S + 1)
+    await trio.sleep(SCAN_PERIOD_S + 1)
     verification.servers.serve(OLD, servers=(NS2,))
-    await trio.sleep(ROUND_S + 5)
-    assert [(lag.server, lag.overdue) for lag in verification.lagging] == [(str(NS2), False)]
+    await trio.sleep(SCAN_PERIOD_S + 5)
+    assert [(lag.server, lag.overdue) for lag in verification.lagging_servers] == [
+        (str(NS2), False)
+    ]
     assert records.mismatched_zones == [ZONE]
     await trio.sleep(verification.watch.timeout_s + 10)
-    assert verification.lagging[0].overdue
+    assert verification.lagging_servers[0].overdue
     verification.servers.serve(NEW, servers=(NS2,))
     await trio.sleep(15)
-    assert verification.lagging == ()
+    assert verification.lagging_servers == ()
     report_count = len(verification.reports)
-    await trio.sleep(5 * ROUND_S)
+    await trio.sleep(5 * SCAN_PERIOD_S)
     assert len(verification.reports) == report_count
 
 
@@ -65,10 +67,10 @@ async def test_unresponsive_primary_is_reported(
     nursery.start_soon(
         PeriodicChecker(verification.watch, verification.servers, records, FakeClock()).run
     )
-    await trio.sleep(ROUND_S + 1)
+    await trio.sleep(SCAN_PERIOD_S + 1)
     verification.servers.fixed_responses[primary] = NO_RESPONSE
-    await trio.sleep(ROUND_S + 5)
-    assert [lag.silent for lag in verification.lagging] == [True]
+    await trio.sleep(SCAN_PERIOD_S + 5)
+    assert [lag.silent for lag in verification.lagging_servers] == [True]
     assert verification.reports[-1].silent
 
 
@@ -88,7 +90,7 @@ async def test_external_change_is_detected_within_seconds(
     await trio.sleep(600)
     assert records.mismatched_zones == []
     verification.servers.serve(())
-    await trio.sleep(QUICK_ROUND_S + 1)
+    await trio.sleep(QUICK_SCAN_PERIOD_S + 1)
     assert records.mismatched_zones == [ZONE]
     await trio.sleep(3600)
     assert len(records.mismatched_zones) < 20
@@ -97,7 +99,7 @@ async def test_external_change_is_detected_within_seconds(
 async def test_single_lost_response_is_not_reported(
     verification: VerifierHarness, autojump_clock: MockClock
 ) -> None:
-    await trio.sleep(ROUND_S - 0.5)
+    await trio.sleep(SCAN_PERIOD_S - 0.5)
     verification.servers.fixed_responses[NS1] = NO_RESPONSE
     await trio.sleep(0.6)
     del verification.servers.fixed_responses[NS1]
@@ -110,8 +112,8 @@ async def test_record_that_is_no_longer_desired_is_not_reported_missing(
     verification: VerifierHarness, records: FakeRecords, autojump_clock: MockClock, scenario: str
 ) -> None:
     verification.servers.serve(OLD)
-    await trio.sleep(ROUND_S + 5)
-    assert len(verification.lagging) == 2
+    await trio.sleep(SCAN_PERIOD_S + 5)
+    assert len(verification.lagging_servers) == 2
     if scenario == "changes":
         records.rrsets[WWW] = {key(): OLD}
     elif scenario == "is not known":
@@ -120,14 +122,14 @@ async def test_record_that_is_no_longer_desired_is_not_reported_missing(
         records.rrsets[WWW] = {key(): OLD}
         verification.expect(values=OLD)
     await trio.sleep(3)
-    assert verification.lagging == ()
+    assert verification.lagging_servers == ()
 
 
 async def test_detected_lag_survives_other_updates_of_the_zone(
     verification: VerifierHarness, autojump_clock: MockClock
 ) -> None:
     verification.servers.serve(OLD)
-    await trio.sleep(ROUND_S + 5)
+    await trio.sleep(SCAN_PERIOD_S + 5)
     verification.servers.serve(NEW, key("new"))
     verification.expect(key("new"))
     await trio.sleep(1)
@@ -135,7 +137,7 @@ async def test_detected_lag_survives_other_updates_of_the_zone(
     verification.watch.expect_nowait(ZONE, {})
     verification.reports.clear()
     await trio.sleep(15)
-    assert len(verification.lagging) == 2, "the controller forgot it, so it is told again"
+    assert len(verification.lagging_servers) == 2, "the controller forgot it, so it is told again"
 
 
 async def test_query_rate_is_limited_for_many_names(
@@ -144,7 +146,7 @@ async def test_query_rate_is_limited_for_many_names(
     names = [f"n{i}.{ZONE}" for i in range(1000)]
     records.rrsets = FakeRecords(*names).rrsets
     verification.servers.serve(NEW, *(RRsetKey(name, "A") for name in names))
-    await trio.sleep(ROUND_S + 1)  # it may have begun with one name
+    await trio.sleep(SCAN_PERIOD_S + 1)  # it may have begun with one name
     query_count = verification.servers.query_counts[NS1]
     await trio.sleep(100)
     assert abs(verification.servers.query_counts[NS1] - query_count - 100 / NAME_S_MIN) <= 2
@@ -168,7 +170,7 @@ async def test_restored_address_is_noticed_within_20_s_among_many_names(
     assert [rrset_key for rrset_key, _ in verification.reports[-1].answered] == [key(rtype=rtype)]
     verification.servers.serve(NEW if rtype == "A" else (), key(rtype=rtype))
     await trio.sleep(5)
-    assert verification.lagging == ()
+    assert verification.lagging_servers == ()
 
 
 async def test_check_for_a_restored_address_is_not_skipped_during_a_write(

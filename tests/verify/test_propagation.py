@@ -33,7 +33,7 @@ async def test_one_lagging_server_prevents_confirmation(
     verification.expect()
     await trio.sleep(30)
     assert verification.verified_keys == []
-    (lag,) = verification.lagging
+    (lag,) = verification.lagging_servers
     assert (lag.server, lag.silent, lag.overdue) == ("ns2.example.org (192.0.2.2)", False, False)
     assert lag.sentence == "returns 192.0.2.101 (TTL 60) for www.example.org A"
     assert (lag.names, lag.count) == (("www.example.org A",), 1)
@@ -50,7 +50,7 @@ async def test_a_server_that_catches_up_is_noticed_within_two_seconds(
     verification.servers.serve(NEW)
     await trio.sleep(2.1)
     assert verification.verified_keys == [key()]
-    assert verification.lagging == ()
+    assert verification.lagging_servers == ()
 
 
 async def test_polling_starts_fast_after_change_and_backs_off(
@@ -76,16 +76,16 @@ async def test_lagging_server_is_overdue_after_timeout_until_it_catches_up(
     verification.servers.serve(OLD, servers=(NS2,))
     expected = verification.expect()
     await trio.sleep(19)
-    assert [lag.overdue for lag in verification.lagging] == [False]
+    assert [lag.overdue for lag in verification.lagging_servers] == [False]
     await trio.sleep(4)
-    (lag,) = verification.lagging
+    (lag,) = verification.lagging_servers
     assert lag.overdue
     assert lag.since_wall == expected[key()].applied_wall
     assert len(verification.reports) == 2
     verification.servers.serve(NEW)
     await trio.sleep(11)
     assert verification.verified_keys == [key()]
-    assert verification.lagging == ()
+    assert verification.lagging_servers == ()
     assert len(verification.reports) == 3
 
 
@@ -109,12 +109,12 @@ async def test_no_response_is_distinguished_from_stale_response(
     verification.servers.fixed_responses[NS1] = NO_RESPONSE
     verification.expect()
     await trio.sleep(5)
-    (lag,) = verification.lagging
+    (lag,) = verification.lagging_servers
     assert (lag.silent, lag.sentence) == (True, NO_RESPONSE.sentence)
     del verification.servers.fixed_responses[NS1]
     verification.servers.serve(OLD)
     await trio.sleep(5)
-    (lag,) = verification.lagging
+    (lag,) = verification.lagging_servers
     assert (lag.silent, lag.sentence) == (
         False,
         "returns 192.0.2.101 (TTL 60) for www.example.org A",
@@ -142,7 +142,9 @@ async def test_a_cname_to_the_same_addresses_is_not_what_was_applied(
     verification.expect()
     await trio.sleep(5)
     assert verification.verified_keys == []
-    assert verification.lagging[0].sentence.startswith("returns a CNAME to elsewhere.example.net")
+    assert verification.lagging_servers[0].sentence.startswith(
+        "returns a CNAME to elsewhere.example.net"
+    )
 
 
 # --------------------------------------------------------------------------- newer plans, absence
@@ -174,7 +176,7 @@ async def test_in_flight_response_for_older_change_does_not_confirm_newer(
     verification.servers.delay_s[NS1] = 0.3
     verification.expect()
     await trio.sleep(0.1)
-    expected = verification.applied()  # the same set, applied again meanwhile
+    expected = verification.report_applied()  # the same set, applied again meanwhile
     verification.watch.expect_nowait(ZONE, expected)
     await trio.sleep(0.25)
     assert verification.reports == []
@@ -254,11 +256,13 @@ async def test_records_that_predate_the_lease_are_verified_at_low_rate(
     verification = start_verifier(NS1)
     keys = [key(f"n{i}") for i in range(800)]
     verification.servers.serve(NEW, *keys, key("new"))
-    existing_rrsets = verification.applied(*keys, plan_id=None)
+    existing_rrsets = verification.report_applied(*keys, plan_id=None)
     verification.watch.expect_nowait(ZONE, existing_rrsets)
     await trio.sleep(1)
     assert 100 < verification.servers.query_counts[NS1] < 200
-    verification.watch.expect_nowait(ZONE, {**existing_rrsets, **verification.applied(key("new"))})
+    verification.watch.expect_nowait(
+        ZONE, {**existing_rrsets, **verification.report_applied(key("new"))}
+    )
     verification.servers.names.clear()
     await trio.sleep(0.01)
     assert (NS1, "new.example.org") in verification.servers.names
@@ -280,7 +284,7 @@ async def test_records_that_predate_the_lease_are_not_queried_at_primary(
     ):
         verification = start_verifier(*servers)
         verification.servers.serve(NEW)
-        verification.watch.expect_nowait(ZONE, verification.applied(plan_id=None))
+        verification.watch.expect_nowait(ZONE, verification.report_applied(plan_id=None))
         await trio.sleep(1)
         assert verification.verified_keys == [key()]
         assert verification.servers.query_counts == query_counts
@@ -315,7 +319,7 @@ async def test_name_that_never_gets_a_response_does_not_hide_the_others(
     verification.expect(*keys)
     await trio.sleep(5)
     assert sorted(verification.verified_keys) == sorted(keys[1:])
-    assert verification.lagging[0].names == (str(keys[0]),)
+    assert verification.lagging_servers[0].names == (str(keys[0]),)
 
 
 async def test_new_change_is_queried_immediately_on_overdue_server(
@@ -326,7 +330,7 @@ async def test_new_change_is_queried_immediately_on_overdue_server(
     expected = verification.expect(*stuck_keys)
     await trio.sleep(200)
     verification.servers.serve(NEW, key("new"))
-    verification.watch.expect_nowait(ZONE, {**expected, **verification.applied(key("new"))})
+    verification.watch.expect_nowait(ZONE, {**expected, **verification.report_applied(key("new"))})
     await trio.sleep(0.01)
     assert verification.verified_keys == [key("new")]
 
@@ -337,7 +341,7 @@ async def test_new_lagging_change_is_polled_quickly_on_overdue_server(
     verification = start_verifier(NS1)
     expected = verification.expect(key("stuck"))
     await trio.sleep(50)
-    verification.watch.expect_nowait(ZONE, {**expected, **verification.applied(key("new"))})
+    verification.watch.expect_nowait(ZONE, {**expected, **verification.report_applied(key("new"))})
     await trio.sleep(0.1)
     verification.servers.serve(NEW, key("new"))
     await trio.sleep(0.2)
@@ -367,7 +371,7 @@ async def test_lagging_server_that_stops_responding_is_reported_as_unresponsive(
     verification.servers.fixed_responses[NS1] = NO_RESPONSE
     for _ in range(4):
         await trio.sleep(2.1)
-        assert [lag.silent for lag in verification.lagging] == [True]
+        assert [lag.silent for lag in verification.lagging_servers] == [True]
         assert verification.reports[-1].silent, "nobody knows what people get"
 
 
@@ -396,12 +400,12 @@ async def test_server_that_never_catches_up_is_overdue_despite_new_changes(
         verification.servers.serve(old_values, servers=(NS1,))
         verification.expect(values=new_values)
         await trio.sleep(12)
-        overdue_servers |= {lag.server for lag in verification.lagging if lag.overdue}
+        overdue_servers |= {lag.server for lag in verification.lagging_servers if lag.overdue}
         old_values = new_values
     assert overdue_servers == {str(NS2)}
     verification.servers.serve(old_values)
     await trio.sleep(20)
-    assert (verification.verified_keys, verification.lagging) == ([key()], ())
+    assert (verification.verified_keys, verification.lagging_servers) == ([key()], ())
 
 
 async def test_outdated_addresses_stay_reported_when_their_records_change_again(
@@ -436,7 +440,7 @@ async def test_unresponsive_server_stays_overdue_despite_new_changes(
     verification.servers.fixed_responses[NS2] = NO_RESPONSE
     first_change = verification.expect()[key()]
     await trio.sleep(25)
-    assert [lag.overdue for lag in verification.lagging] == [True]
+    assert [lag.overdue for lag in verification.lagging_servers] == [True]
     report_count = len(verification.reports)
     for i in range(5):
         new_values = (f"192.0.2.{110 + i}",)
@@ -449,4 +453,4 @@ async def test_unresponsive_server_stays_overdue_despite_new_changes(
         ]
     del verification.servers.fixed_responses[NS2]
     await trio.sleep(20)
-    assert (verification.verified_keys, verification.lagging) == ([key()], ())
+    assert (verification.verified_keys, verification.lagging_servers) == ([key()], ())

@@ -8,7 +8,7 @@ from trio.testing import MockClock
 
 from dnslb.model.dns.records import SerialComparison, VerificationReport
 from dnslb.verify.dns_query import QueryFailure
-from dnslb.verify.propagation import GUESS_TRIES, QUERY_TIMEOUTS_S, SERVERS_S_MAX
+from dnslb.verify.propagation import DETECTED_SERVER_TRIES, QUERY_TIMEOUTS_S, SERVERS_S_MAX
 from dnslb.verify.servers import ZoneServers
 from tests.verify.conftest import StartVerifier
 from tests.verify.harness import NEW, NO_RESPONSE, NO_ROUTE, NS1, NS2, OLD, ZONE, key
@@ -30,7 +30,7 @@ async def test_server_without_route_is_reported_and_skipped(
     verification.expect()
     await trio.sleep(5)
     assert verification.verified_keys == [key()]
-    assert [lag.server for lag in verification.lagging] == [str(NS2)]
+    assert [lag.server for lag in verification.lagging_servers] == [str(NS2)]
 
 
 async def test_server_without_route_is_retried_for_each_new_change(
@@ -43,7 +43,7 @@ async def test_server_without_route_is_retried_for_each_new_change(
     del verification.servers.fixed_responses[NS2]
     verification.servers.delay_s[NS2] = 0.2
     verification.servers.serve(NEW, key("new"), servers=(NS1,))
-    verification.watch.expect_nowait(ZONE, {**expected, **verification.applied(key("new"))})
+    verification.watch.expect_nowait(ZONE, {**expected, **verification.report_applied(key("new"))})
     await trio.sleep(5)
     assert verification.verified_keys == []
 
@@ -88,12 +88,12 @@ async def test_servers_are_rediscovered_periodically(
     verification.servers.serve(NEW, servers=(NS1,))
     verification.expect()
     await trio.sleep(SERVERS_S_MAX - 10)
-    assert (verification.finder.searches, verification.verified_keys) == (1, [])
+    assert (verification.finder.lookup_count, verification.verified_keys) == (1, [])
     verification.finder.result = ZoneServers((NS1,), ("ns4.example.org has no address",))
     await trio.sleep(20)
-    assert verification.finder.searches == 2
+    assert verification.finder.lookup_count == 2
     assert verification.servers.query_counts[NS1] == 1
-    assert (verification.verified_keys, verification.lagging) == ([key()], ())
+    assert (verification.verified_keys, verification.lagging_servers) == ([key()], ())
     assert verification.reports[-1].unasked == ("ns4.example.org has no address",)
 
 
@@ -123,7 +123,7 @@ async def test_expectation_set_before_start_is_verified(
 
 # ------------------------------------------------------------- servers that were only guessed
 
-GUESSED_NS, OTHER_NS = NS1._replace(guessed=True), NS2._replace(guessed=True)
+GUESSED_NS, OTHER_NS = NS1._replace(detected=True), NS2._replace(detected=True)
 
 
 async def test_guessed_server_that_refuses_is_reported_as_not_serving(
@@ -135,7 +135,7 @@ async def test_guessed_server_that_refuses_is_reported_as_not_serving(
         "any text", rcode="REFUSED", not_serving=True
     )
     verification.expect()
-    await trio.sleep(GUESS_TRIES * max(QUERY_TIMEOUTS_S))
+    await trio.sleep(DETECTED_SERVER_TRIES * max(QUERY_TIMEOUTS_S))
     assert (
         verification.reports[-1].not_serving
         == verification.reports[-1].unasked
@@ -150,7 +150,7 @@ async def test_guessed_server_that_never_responds_is_skipped(
     verification.servers.serve(NEW)
     verification.servers.fixed_responses[OTHER_NS] = NO_RESPONSE
     verification.expect()
-    await trio.sleep(GUESS_TRIES * max(QUERY_TIMEOUTS_S))
+    await trio.sleep(DETECTED_SERVER_TRIES * max(QUERY_TIMEOUTS_S))
     assert verification.verified_keys == [key()]
     assert verification.reports[-1].unasked == (f"{OTHER_NS} {NO_RESPONSE.sentence}",)
     assert verification.reports[-1].not_serving == ()
@@ -161,7 +161,7 @@ async def test_guessed_server_that_never_responds_is_skipped(
     verification.servers.serve(NEW, key("new"), servers=(GUESSED_NS,))
     verification.expect(key("new"))
     await trio.sleep(2)
-    assert [lag.server for lag in verification.lagging] == [str(OTHER_NS)], (
+    assert [lag.server for lag in verification.lagging_servers] == [str(OTHER_NS)], (
         "once it answers, it counts"
     )
 
@@ -177,7 +177,7 @@ async def test_guessed_server_is_skipped_if_it_refuses_but_not_if_it_fails(
     verification.servers.fails_for_all = False
     verification.expect()
     await trio.sleep(2)
-    assert [lag.silent for lag in verification.lagging] == [True] * is_queried
+    assert [lag.silent for lag in verification.lagging_servers] == [True] * is_queried
     assert (verification.reports[-1].unverified is None) == is_queried
     if is_queried:
         verification.servers.fails_for_all = True  # a resolver without a network
@@ -211,11 +211,11 @@ async def test_only_an_older_version_of_our_zone_is_a_fault(
         verification.servers.serials[GUESSED_NS] = serial
     verification.expect()
     await trio.sleep(100)
-    (lag,) = verification.lagging
+    (lag,) = verification.lagging_servers
     assert (lag.overdue, lag.is_fault) == (True, False), "somebody may reload it later"
     assert lag.serials == (None if serial is None else (serial, 5, "the zone file"))
     await trio.sleep(600)
-    assert verification.lagging[0].is_fault == is_fault
+    assert verification.lagging_servers[0].is_fault == is_fault
 
 
 async def test_lagging_server_serial_is_compared_with_up_to_date_server(
@@ -227,6 +227,6 @@ async def test_lagging_server_serial_is_compared_with_up_to_date_server(
     verification.servers.serials = {NS1: 7, NS2: 7}
     verification.expect()
     await trio.sleep(100)
-    (lag,) = verification.lagging
+    (lag,) = verification.lagging_servers
     assert lag.serials == SerialComparison(7, 7, str(NS1))
     assert verification.reports[-1].answered == ((key(), (*OLD, *NEW)),)

@@ -23,7 +23,7 @@ from tests.verify.responses import response
 PRIMARY = ("10.0.0.10", 5300)
 
 
-class Primary(DnsQueryClient):
+class FakePrimary(DnsQueryClient):
     """A primary that serves these records, and refuses queries for any other name."""
 
     def __init__(self, records: Mapping[str, tuple[str, ...]]) -> None:
@@ -63,14 +63,14 @@ class Resolver:
         return self._records.get(name, ())
 
 
-NS = Resolver(example_org=("ns2.example.net", "ns1.example.org"))
+NS_RESOLVER = Resolver(example_org=("ns2.example.net", "ns1.example.org"))
 ADDRESSES = Resolver(ns1_example_org=("10.0.0.1", "fd00::1"), ns2_example_net=("10.0.0.2",))
 
 
 async def test_configured_servers_replace_ns_records() -> None:
     servers = (("10.0.0.53", 53), ("ns1.example.org", 54))
     finder = ServerFinder(
-        DnsQueryClient(), configured_servers=servers, name_servers=NS, addresses=ADDRESSES
+        DnsQueryClient(), configured_servers=servers, name_servers=NS_RESOLVER, addresses=ADDRESSES
     )
     assert await finder.find("example.org") == ZoneServers(
         (
@@ -82,7 +82,7 @@ async def test_configured_servers_replace_ns_records() -> None:
 
 
 async def test_each_name_server_address_is_a_separate_server() -> None:
-    finder = ServerFinder(DnsQueryClient(), name_servers=NS, addresses=ADDRESSES)
+    finder = ServerFinder(DnsQueryClient(), name_servers=NS_RESOLVER, addresses=ADDRESSES)
     assert await finder.find("example.org") == ZoneServers(
         (
             NameServer("10.0.0.1", 53, "ns1.example.org"),
@@ -93,7 +93,7 @@ async def test_each_name_server_address_is_a_separate_server() -> None:
 
 
 async def test_primary_is_queried_first_and_the_resolver_for_the_rest() -> None:
-    primary = Primary(
+    primary = FakePrimary(
         {
             "example.org NS": ("ns1.example.org.", "ns2.example.net."),
             "ns1.example.org A": ("10.0.0.77",),
@@ -116,7 +116,7 @@ async def test_primary_is_queried_first_and_the_resolver_for_the_rest() -> None:
 
 async def test_resolver_is_used_if_primary_returns_nothing() -> None:
     finder = ServerFinder(
-        Primary({}), get_primary=lambda: PRIMARY, name_servers=NS, addresses=ADDRESSES
+        FakePrimary({}), get_primary=lambda: PRIMARY, name_servers=NS_RESOLVER, addresses=ADDRESSES
     )
     assert len((await finder.find("example.org")).servers) == 3
 
@@ -129,21 +129,21 @@ async def test_provider_name_servers_are_used_with_fallback_to_resolver() -> Non
     resolver = Resolver(example_org=("ns1.example.org",))
     for provider, count in ((resolver, 2), (Resolver(), 3), (fail_lookup, 3)):
         finder = ServerFinder(
-            DnsQueryClient(), provider=provider, name_servers=NS, addresses=ADDRESSES
+            DnsQueryClient(), provider=provider, name_servers=NS_RESOLVER, addresses=ADDRESSES
         )
         assert len((await finder.find("example.org")).servers) == count
 
 
 async def test_name_server_without_address_is_skipped_and_reported() -> None:
     addresses = Resolver(ns1_example_org=("10.0.0.1",))
-    finder = ServerFinder(DnsQueryClient(), name_servers=NS, addresses=addresses)
+    finder = ServerFinder(DnsQueryClient(), name_servers=NS_RESOLVER, addresses=addresses)
     assert await finder.find("example.org") == ZoneServers(
         (NameServer("10.0.0.1", 53, "ns1.example.org"),), ("ns2.example.net has no address",)
     )
 
 
 async def test_discovery_fails_if_no_name_server_has_an_address() -> None:
-    finder = ServerFinder(DnsQueryClient(), name_servers=NS, addresses=Resolver())
+    finder = ServerFinder(DnsQueryClient(), name_servers=NS_RESOLVER, addresses=Resolver())
     with pytest.raises(
         NameServersUnknown, match=r"^ns1.example.org has no address; ns2.example.net has no"
     ):
@@ -152,7 +152,7 @@ async def test_discovery_fails_if_no_name_server_has_an_address() -> None:
 
 async def test_failed_host_lookup_is_not_treated_as_no_address() -> None:
     addresses = Resolver("ns2.example.net", ns1_example_org=("10.0.0.1",))
-    finder = ServerFinder(DnsQueryClient(), name_servers=NS, addresses=addresses)
+    finder = ServerFinder(DnsQueryClient(), name_servers=NS_RESOLVER, addresses=addresses)
     with pytest.raises(NameServersUnknown, match=r"^ns2.example.net could not be looked up"):
         await finder.find("example.org")
 
@@ -165,7 +165,7 @@ async def test_discovery_fails_for_undelegated_zone() -> None:
 
 async def test_address_under_two_names_is_queried_once() -> None:
     resolver = Resolver(ns1_example_org=("10.0.0.1",), ns2_example_net=("10.0.0.1",))
-    finder = ServerFinder(DnsQueryClient(), name_servers=NS, addresses=resolver)
+    finder = ServerFinder(DnsQueryClient(), name_servers=NS_RESOLVER, addresses=resolver)
     assert len((await finder.find("example.org")).servers) == 1
 
 
@@ -173,9 +173,9 @@ async def test_there_is_a_limit_to_the_servers_of_a_zone() -> None:
     resolver = Resolver(
         ns1_example_org=tuple(f"10.0.0.{i}" for i in range(1, 40)), ns2_example_net=()
     )
-    result = await ServerFinder(DnsQueryClient(), name_servers=NS, addresses=resolver).find(
-        "example.org"
-    )
+    result = await ServerFinder(
+        DnsQueryClient(), name_servers=NS_RESOLVER, addresses=resolver
+    ).find("example.org")
     assert len(result.servers) == SERVERS_MAX
     assert (
         "ns1.example.org (10.0.0.39) is skipped because at most 32 servers are queried"
@@ -240,11 +240,11 @@ def guessing_finder(
 
 
 async def test_local_name_server_is_queried_in_addition_to_ns_records() -> None:
-    assert await guessing_finder(NS, ADDRESSES).find("example.org") == ZoneServers(
+    assert await guessing_finder(NS_RESOLVER, ADDRESSES).find("example.org") == ZoneServers(
         (
-            NameServer("10.0.0.1", 53, "ns1.example.org", guessed=True),
-            NameServer("fd00::1", 53, "ns1.example.org", guessed=True),
-            NameServer("10.0.0.2", 53, "ns2.example.net", guessed=True),
+            NameServer("10.0.0.1", 53, "ns1.example.org", detected=True),
+            NameServer("fd00::1", 53, "ns1.example.org", detected=True),
+            NameServer("10.0.0.2", 53, "ns2.example.net", detected=True),
             LOCAL_SERVER,
         )
     )
@@ -255,7 +255,7 @@ async def test_server_on_this_machine_is_not_queried_twice() -> None:
     result = await guessing_finder(Resolver(example_org=("ns1.example.org",)), addresses).find(
         "example.org"
     )
-    assert result == ZoneServers((NameServer("127.0.0.1", 53, "ns1.example.org", guessed=True),))
+    assert result == ZoneServers((NameServer("127.0.0.1", 53, "ns1.example.org", detected=True),))
 
 
 async def test_dnsmasq_on_this_machine_is_a_resolver() -> None:
@@ -269,7 +269,7 @@ async def test_dnsmasq_on_this_machine_is_a_resolver() -> None:
 async def test_unresolvable_hosts_and_documentation_addresses_are_skipped() -> None:
     addresses = Resolver("ns2.example.net", ns1_example_org=("192.0.2.53", "2001:db8::53"))
     skip_reason = "an address reserved for documentation"
-    assert await guessing_finder(NS, addresses).find("example.org") == ZoneServers(
+    assert await guessing_finder(NS_RESOLVER, addresses).find("example.org") == ZoneServers(
         (LOCAL_SERVER,),
         (
             f"ns1.example.org is skipped because it resolves to 192.0.2.53, {skip_reason}",
@@ -281,9 +281,9 @@ async def test_unresolvable_hosts_and_documentation_addresses_are_skipped() -> N
 
 async def test_documentation_addresses_are_queried_only_if_configured() -> None:
     addresses = Resolver(ns1_example_org=("192.0.2.53",), ns2_example_net=("10.0.0.2",))
-    result = await ServerFinder(DnsQueryClient(), name_servers=NS, addresses=addresses).find(
-        "example.org"
-    )
+    result = await ServerFinder(
+        DnsQueryClient(), name_servers=NS_RESOLVER, addresses=addresses
+    ).find("example.org")
     assert result.servers == (NameServer("10.0.0.2", 53, "ns2.example.net"),)
     servers = (("192.0.2.53", 53),)
     result = await ServerFinder(

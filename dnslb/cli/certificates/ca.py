@@ -23,7 +23,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from dnslb.cli.framework.certificate_roles_lifetimes import CERT_DAYS, Role
-from dnslb.config.syntax.errors import cannot_read
+from dnslb.config.syntax.errors import read_error_text
 from dnslb.errors import DnslbError, LocalError
 from dnslb.net.system.file_io_timeouts import read_file
 from dnslb.net.system.path_checks import exists
@@ -88,7 +88,7 @@ def create_ca(directory: Path, days: int, wall_s: float) -> CertificateFiles:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     except OSError as error:
         raise LocalError(f"cannot create {directory}: {error.strerror}") from error
-    _write_pair(files, _to_pair(certificate, key, files.expires_at))
+    _write_pair(files, _to_pem(certificate, key, files.expires_at))
     return files
 
 
@@ -112,10 +112,10 @@ class CertificateAuthority:
             raise DnslbError(f"the private key {key} does not match the CA certificate {cert}")
         if not _is_ca(self._certificate):
             raise DnslbError(f"{cert} is not a CA certificate")
-        self._expires = self._certificate.not_valid_after_utc
-        if self._expires.timestamp() <= wall_s:
+        self._expires_at = self._certificate.not_valid_after_utc
+        if self._expires_at.timestamp() <= wall_s:
             raise DnslbError(
-                f"the CA certificate {cert} expired on {self._expires:%Y-%m-%d}, so it cannot "
+                f"the CA certificate {cert} expired on {self._expires_at:%Y-%m-%d}, so it cannot "
                 "issue certificates: create a new CA"
             )
 
@@ -140,13 +140,13 @@ class CertificateAuthority:
 
     def _expiry_for(self, request: CertificateRequest) -> datetime:
         expires_at = _expiry(self._wall_s, request.days or CERT_DAYS)
-        if expires_at > self._expires:
+        if expires_at > self._expires_at:
             if request.days is not None:
                 raise DnslbError(
                     f"--days {request.days} exceeds the lifetime of the CA, which expires on "
-                    f"{self._expires:%Y-%m-%d}"
+                    f"{self._expires_at:%Y-%m-%d}"
                 )
-            expires_at = self._expires
+            expires_at = self._expires_at
         return expires_at
 
     def issue_in_memory(self, request: CertificateRequest) -> PemKeyPair:
@@ -173,7 +173,7 @@ class CertificateAuthority:
             )
             .add_extension(_authority_key(self._certificate), critical=False)
         )
-        return _to_pair(builder.sign(self._key, hashes.SHA256()), key, expiry)
+        return _to_pem(builder.sign(self._key, hashes.SHA256()), key, expiry)
 
 
 # ------------------------------------------------------------------------- what certificates say
@@ -268,7 +268,7 @@ def _files(directory: Path, stem: str, expires_at: datetime) -> CertificateFiles
 
 def _load_certificate(path: Path) -> x509.Certificate:
     try:
-        certificate = x509.load_pem_x509_certificate(_read(path))
+        certificate = x509.load_pem_x509_certificate(_read_file(path))
         certificate.public_key()
         return certificate
     except (ValueError, UnsupportedAlgorithm) as error:
@@ -277,7 +277,7 @@ def _load_certificate(path: Path) -> x509.Certificate:
 
 def _load_key(path: Path) -> PrivateKey:
     try:
-        key = serialization.load_pem_private_key(_read(path), None)
+        key = serialization.load_pem_private_key(_read_file(path), None)
     except TypeError as error:  # cryptography raises TypeError if the key needs a passphrase
         raise DnslbError(f"{path} is encrypted; store it without a passphrase") from error
     except (ValueError, UnsupportedAlgorithm):
@@ -288,11 +288,11 @@ def _load_key(path: Path) -> PrivateKey:
     return key
 
 
-def _read(path: Path) -> bytes:
+def _read_file(path: Path) -> bytes:
     try:
         content = read_file(path, FILE_BYTES_MAX)
     except OSError as error:
-        raise LocalError(cannot_read(path, error.strerror)) from error
+        raise LocalError(read_error_text(path, error.strerror)) from error
     if len(content) > FILE_BYTES_MAX:
         raise DnslbError(f"{path} is larger than {FILE_BYTES_MAX} bytes: expected a PEM file")
     return content
@@ -304,7 +304,7 @@ def _refuse_to_overwrite(files: CertificateFiles, advice: str) -> None:
             raise DnslbError(f"{path} already exists; {advice}")
 
 
-def _to_pair(certificate: x509.Certificate, key: PrivateKey, expires_at: datetime) -> PemKeyPair:
+def _to_pem(certificate: x509.Certificate, key: PrivateKey, expires_at: datetime) -> PemKeyPair:
     key_bytes = key.private_bytes(
         serialization.Encoding.PEM,
         serialization.PrivateFormat.PKCS8,

@@ -18,7 +18,7 @@ from dnslb.cli.certificates.ca import (
 )
 from dnslb.cli.framework.arguments import Arguments, parse_arguments
 from dnslb.cli.framework.certificate_roles_lifetimes import CA_DAYS
-from dnslb.cli.framework.help_pages import PKI_INIT, PKI_ISSUE
+from dnslb.cli.framework.help_pages import PKI_INIT_PAGE, PKI_ISSUE_PAGE
 from dnslb.cli.framework.options import (
     DEFAULT_PKI_DIRECTORY,
     HOSTS,
@@ -26,7 +26,7 @@ from dnslb.cli.framework.options import (
     ROLE,
     VALID_DAYS,
 )
-from dnslb.config.syntax.errors import describe_found, typo_hint
+from dnslb.config.syntax.errors import describe_value, typo_hint
 from dnslb.config.syntax.flag_types import NAME, Flag
 from dnslb.config.syntax.value_parsing import is_world_readable, world_readable_warning
 from dnslb.errors import DnslbError
@@ -34,7 +34,7 @@ from dnslb.net.clock import wall_s
 
 _HOSTS_MAX = 64
 OPTIONS = (ROLE, HOSTS, PKI_DIRECTORY, VALID_DAYS)
-USAGE = {"init": PKI_INIT.usage, "issue": PKI_ISSUE.usage}
+USAGE = {"init": PKI_INIT_PAGE.usage, "issue": PKI_ISSUE_PAGE.usage}
 
 
 def run(argv: Sequence[str]) -> int:
@@ -42,7 +42,7 @@ def run(argv: Sequence[str]) -> int:
 
     Raises `DnslbError` on failure.
     """
-    handlers: dict[str, Callable[[Arguments], None]] = {"init": _init, "issue": _issue}
+    handlers: dict[str, Callable[[Arguments], None]] = {"init": _init_ca, "issue": _issue_cert}
     action = argv[0] if argv else ""
     if action not in handlers:
         raise DnslbError(
@@ -55,10 +55,10 @@ def run(argv: Sequence[str]) -> int:
     return 0
 
 
-def _init(arguments: Arguments) -> None:
+def _init_ca(arguments: Arguments) -> None:
     if arguments.args:
         raise DnslbError(
-            f"pki init takes no name, {describe_found(arguments.args[0])}\nusage: {USAGE['init']}"
+            f"pki init takes no name, {describe_value(arguments.args[0])}\nusage: {USAGE['init']}"
         )
     issue_flags: tuple[Flag[Any], ...] = (HOSTS, ROLE)
     for option in issue_flags:
@@ -73,7 +73,7 @@ def _init(arguments: Arguments) -> None:
     print(f"  dnslb pki issue INSTANCE-ID --role member --host HOST{dir_option}")
 
 
-def _issue(arguments: Arguments) -> None:
+def _issue_cert(arguments: Arguments) -> None:
     request = _build_request(arguments, arguments.single_positional("name", USAGE["issue"]))
     directory = arguments[PKI_DIRECTORY]
     authority = CertificateAuthority(directory, wall_s())
@@ -91,7 +91,7 @@ def _build_request(arguments: Arguments, name: str) -> CertificateRequest:
         NAME.read(name)
     except ValueError:
         raise DnslbError(
-            f"invalid name: expected {NAME.expected}, {describe_found(name)}"
+            f"invalid name: expected {NAME.expected}, {describe_value(name)}"
         ) from None
     if name.lower() == "ca":
         raise DnslbError(f"the name {name!r} is reserved for the CA's own files; choose another")

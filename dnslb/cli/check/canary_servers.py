@@ -23,7 +23,7 @@ from dnslb.verify.dns_query import (
 )
 
 RESPONSE_S_MAX = 2.0
-POLL_BACKOFF = Backoff(first_s=0.02, max_s=1.0, factor=1.5, jitter=0.0)
+POLL_BACKOFF = Backoff(initial_s=0.02, max_s=1.0, factor=1.5, jitter=0.0)
 _DAY_S = 86400
 _OK_RCODES = ("NOERROR", "NXDOMAIN")
 
@@ -74,14 +74,14 @@ class CanaryServers:
     _observations: tuple[_Observation, ...] = ()
     _served_ttls: frozenset[tuple[NameServer, int]] = frozenset()
 
-    async def before_write(self) -> None:
+    async def record_serials(self) -> None:
         """Note each server's serial."""
 
         async def record_serial(observation: _Observation) -> None:
             observation.serial_before = await self._serial(observation.server)
 
         self._observations = tuple(map(_Observation, self.servers))
-        await self._for_each(record_serial)
+        await self._for_each_server(record_serial)
         now_wall = self.clock.now().wall
         if any(abs((item.serial_before or 0) - now_wall) < _DAY_S for item in self._observations):
             # A serial that is the Unix time rises once per second. The daemon writes no faster.
@@ -158,7 +158,7 @@ class CanaryServers:
                 self.report("ok", f"{entry.server} {event} after {format_ms(entry.took_s)}")
                 self._compare_ttl(entry, rrset)
 
-        await self._for_each(poll_server)
+        await self._for_each_server(poll_server)
         current = [entry for entry in self._observations if entry.took_s is not None]
         self.servers = tuple(observation.server for observation in current)
         if self.is_transferred and current and all(item.is_serial_unchanged for item in current):
@@ -220,7 +220,7 @@ class CanaryServers:
         serial = response if isinstance(response, QueryFailure) else to_serial(question, response)
         return None if isinstance(serial, QueryFailure) else serial
 
-    async def _for_each(self, query: Callable[[_Observation], Awaitable[None]]) -> None:
+    async def _for_each_server(self, query: Callable[[_Observation], Awaitable[None]]) -> None:
         async with trio.open_nursery() as nursery:
             for observation in self._observations:
                 nursery.start_soon(query, observation)

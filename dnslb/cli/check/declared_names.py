@@ -26,7 +26,7 @@ def with_declared_names(config: Config) -> tuple[Config, list[str]]:
     declarations, problems = run_async(reader)
 
     def expand_config(original: Config) -> Config:
-        lbs = discovered_loadbalancers(original.name_tables, declarations, settings.plain_names, {})
+        lbs = discovered_loadbalancers(original.name_tables, declarations, settings.dns_names, {})
         providers = tuple(map(expand_config, original.providers))
         return replace(original, loadbalancers=(*original.loadbalancers, *lbs), providers=providers)
 

@@ -21,7 +21,7 @@ from dnslb.advice.response_origin import (
     summarize_origins,
     unreached_applications,
 )
-from dnslb.cli.check.http_diagnosis import accepted_response, passing_check, with_cause
+from dnslb.cli.check.http_diagnosis import accepted_response, diagnose, passing_check
 from dnslb.cli.check.shallow_check_warnings import service_notices
 from dnslb.model.balancers.auto_checks import (
     PAGE_S,
@@ -88,7 +88,7 @@ class EndpointCheckSummary(NamedTuple):
     """
 
 
-class _Attempt(NamedTuple):
+class _CheckJob(NamedTuple):
     """An endpoint, and the checks to run for it. A bare address has several, for auto-detection."""
 
     name: str
@@ -97,20 +97,20 @@ class _Attempt(NamedTuple):
     is_auto: bool = False
 
 
-def _attempts(loadbalancers: Iterable[LoadBalancer]) -> Iterator[_Attempt]:
+def _check_jobs(loadbalancers: Iterable[LoadBalancer]) -> Iterator[_CheckJob]:
     seen_monitors: set[Monitor] = set()
     for lb in loadbalancers:
         servers = frozenset(lb.visits.servers)
-        for e in lb.as_written:
+        for e in lb.written_endpoints:
             monitor = e.monitor
             if e in servers:
                 checks = detection_checks([e])
                 if path := lb.visits.options_path:
                     checks += tuple(options_endpoint(e, c.monitor.protocol, path) for c in checks)
-                yield _Attempt(lb.name, e.address, checks, is_auto=True)
+                yield _CheckJob(lb.name, e.address, checks, is_auto=True)
             elif monitor not in seen_monitors and _is_network_check(monitor):
                 seen_monitors.add(monitor)
-                yield _Attempt(lb.name, monitor.url, (e,))
+                yield _CheckJob(lb.name, monitor.url, (e,))
 
 
 def _is_network_check(monitor: Monitor) -> bool:
@@ -151,7 +151,7 @@ class _NoConnectionReuse:
 
 async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> EndpointCheckSummary:
     """Check each endpoint once; above `ENDPOINTS_MAX`, check an evenly spaced sample."""
-    attempts = list(_attempts(loadbalancers))
+    attempts = list(_check_jobs(loadbalancers))
     sample = attempts[:: max(1, -(-len(attempts) // ENDPOINTS_MAX))]
     listed = MonitorList.of(loadbalancers)
     results: dict[Monitor, CheckResult] = {}
@@ -176,7 +176,7 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
                 pacer.note_failure(monitor, result.reason, mono_s())
                 paced = replace(monitor, timeout_s=min(monitor.timeout_s + 2 * WAIT_S_MAX, 60))
                 result = results[monitor] = await check_once(paced, context)
-            results[monitor] = await with_cause(monitor, result, trust_store)
+            results[monitor] = await diagnose(monitor, result, trust_store)
             responses[monitor] = await accepted_response(monitor, result, context)
             advice[monitor] = await _server_name_advice(name, monitor, result, context)
 
@@ -227,7 +227,7 @@ def _expiring_client_certificates(
     }.values()
 
 
-def _unfinished(attempts: Iterable[_Attempt], waiting: set[Monitor]) -> Iterator[EndpointFailure]:
+def _unfinished(attempts: Iterable[_CheckJob], waiting: set[Monitor]) -> Iterator[EndpointFailure]:
     """Yield a warning for each endpoint with a check that was still waiting at the time limit."""
     sentence = f"did not respond within {CHECK_S_MAX:g} s, the time limit of dnslb check"
     for attempt in attempts:
@@ -236,14 +236,14 @@ def _unfinished(attempts: Iterable[_Attempt], waiting: set[Monitor]) -> Iterator
 
 
 def _origin_findings(
-    finished_attempts: Iterable[_Attempt],
+    finished_attempts: Iterable[_CheckJob],
     results: dict[Monitor, CheckResult],
     responses: dict[Monitor, http.HttpSuccess | None],
 ) -> Iterator[tuple[str, OriginNote, str]]:
     """Yield a note for each load balancer whose checks pass without reaching the application, such
     as when a cache responds.
     """
-    by_name: dict[str, list[_Attempt]] = {}
+    by_name: dict[str, list[_CheckJob]] = {}
     for attempt in finished_attempts:
         by_name.setdefault(attempt.name, []).append(attempt)
     for name, attempts in by_name.items():
@@ -264,7 +264,7 @@ def _origin_findings(
 
 
 def _checks_in_effect(
-    attempts: list[_Attempt], results: dict[Monitor, CheckResult]
+    attempts: list[_CheckJob], results: dict[Monitor, CheckResult]
 ) -> list[Endpoint]:
     """Return a load balancer's explicit checks, and those that auto-detection would select."""
     checks = [check for attempt in attempts if not attempt.is_auto for check in attempt.checks]
@@ -285,10 +285,10 @@ def _checks_in_effect(
 
 
 def _collect_failures(
-    tried: Iterable[_Attempt], results: dict[Monitor, CheckResult], name_advice: dict[Monitor, str]
+    tried: Iterable[_CheckJob], results: dict[Monitor, CheckResult], name_advice: dict[Monitor, str]
 ) -> Iterator[tuple[EndpointFailure, int]]:
     """Yield each failure with the number of endpoints that it covers."""
-    attempts: dict[str, list[_Attempt]] = {}
+    attempts: dict[str, list[_CheckJob]] = {}
     for entry in tried:
         if entry.is_auto:
             attempts.setdefault(entry.name, []).append(entry)

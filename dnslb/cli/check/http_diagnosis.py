@@ -16,7 +16,7 @@ from dnslb.sources.prober.checks.web.http import HttpSuccess, TrustStore
 from dnslb.sources.prober.result import CheckResult
 
 
-async def with_cause(monitor: Monitor, result: CheckResult, trust_store: TrustStore) -> CheckResult:
+async def diagnose(monitor: Monitor, result: CheckResult, trust_store: TrustStore) -> CheckResult:
     """Return ``result``, or a more exact one if the server expects another protocol."""
     if result.healthy is False and monitor.protocol in HTTP_PROTOCOLS and monitor.cname is None:
         return CheckResult(

@@ -8,7 +8,7 @@ from pathlib import Path
 import trio
 
 from dnslb.api.text import plural
-from dnslb.config.tables.kubernetes_source import read_place
+from dnslb.config.tables.kubernetes_source import parse_url
 from dnslb.daemon.endpoints.kubernetes_discovery.watch import SourceWatch
 from dnslb.model.balancers.loadbalancer import KUBERNETES_ADDRESSES_MAX, LoadBalancer
 from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigChoice
@@ -27,7 +27,7 @@ async def read_sources_once(
     if not is_installed():
         return {}, []  # `find_startup_problems` reports the missing package as an error.
     kubeconfigs = KubeconfigChoice(kubeconfig)
-    watches = {source: SourceWatch(read_place(source), kubeconfigs) for source in sources}
+    watches = {source: SourceWatch(parse_url(source), kubeconfigs) for source in sources}
     limiter = trio.CapacityLimiter(CONCURRENCY_MAX)
 
     async def read_source(watch: SourceWatch) -> None:

@@ -30,10 +30,10 @@ from dnslb.errors import DnslbError, InvalidValue, ProviderError
 from dnslb.model.names import to_name
 from dnslb.net.clock import Clock
 
-CANARY: Flag[str | None] = Flag(
+CANARY_FLAG: Flag[str | None] = Flag(
     "canary", TEXT.with_placeholder("NAME"), None, "a test record to write"
 )
-JSON: Flag[bool] = Flag("json", SWITCH, False, "for programs")
+JSON_FLAG: Flag[bool] = Flag("json", SWITCH, False, "for programs")
 USAGE = "dnslb check provider --config FILE [--canary NAME] [--json] [daemon flags]"
 CHECK_S_MAX = 1800.0
 """The time limit per provider.
@@ -51,13 +51,13 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     if requests_help(argv):
         print(f"usage: {USAGE}")
         return 0
-    arguments = parse_arguments(argv, (CANARY, JSON), USAGE)
+    arguments = parse_arguments(argv, (CANARY_FLAG, JSON_FLAG), USAGE)
     if arguments.args:
         raise DnslbError(f"unexpected argument {arguments.args[0]!r}\nusage: {USAGE}")
-    canary = arguments[CANARY]
+    canary = arguments[CANARY_FLAG]
     name = None if canary is None else _parse_canary_name(canary)
     config = load_command_config(arguments.flags, environ)
-    as_json = arguments[JSON]
+    as_json = arguments[JSON_FLAG]
     findings: list[ProviderFinding] = []
 
     def report(finding: ProviderFinding) -> None:

@@ -46,15 +46,15 @@ ADDRESS, OTHER_IP, WITHDRAWN = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 The test publishes `ADDRESS` and `WITHDRAWN`. `OTHER_IP` is only written with a wrong fencing token,
 and so should never appear in DNS.
 """
-_OWN_ADDRESSES = frozenset({ADDRESS, OTHER_IP, WITHDRAWN})
-TTL_S, TTL_S_USUAL = 1, 60
+_CANARY_ADDRESSES = frozenset({ADDRESS, OTHER_IP, WITHDRAWN})
+TTL_S, TTL_S_DEFAULT = 1, 60
 """The TTL to try first, and the fallback if the provider rejects it."""
-READABLE_S_MAX = 60.0
+READ_BACK_TIMEOUT_S = 60.0
 CLEANUP_S_MAX = 90.0
 CLOSE_S_MAX = 1.0
 SETTLE_S = 1.0
 """The minimum time to wait for a write with an unknown outcome to take effect."""
-_RETRY_BACKOFF = Backoff(first_s=0.5, max_s=10.0, jitter=0.0)
+_RETRY_BACKOFF = Backoff(initial_s=0.5, max_s=10.0, jitter=0.0)
 
 
 class CanaryTest:
@@ -115,8 +115,8 @@ class CanaryTest:
             await nursery.start(self._handle_signals)
             try:
                 with self._work_scope:
-                    await self._take_token()
-                    await self._measure(await self._find_servers())
+                    await self._acquire_fencing_token()
+                    await self._measure_writes(await self._find_servers())
             except DnslbError as error:
                 self._report("error", str(error))
             finally:
@@ -167,13 +167,13 @@ class CanaryTest:
         reading = await self._provider.read(zone, frozenset({name}))
         if reading.rrsets or reading.cnames:
             hint = ""
-            if any(_OWN_ADDRESSES.issuperset(rrset.values) for rrset in reading.rrsets.values()):
+            if any(_CANARY_ADDRESSES.issuperset(rrset.values) for rrset in reading.rrsets.values()):
                 hint = " (it may be left over from a killed canary test; remove it manually)"
             raise DnslbError(f"--canary: {name} already exists; choose an unused name{hint}")
         self.measurements["zone"] = zone
         return zone
 
-    async def _take_token(self) -> None:
+    async def _acquire_fencing_token(self) -> None:
         """Obtain the fencing token for the test write.
 
         If the zone has an ownership marker, reuse its token, so that a running daemon is not fenced
@@ -223,19 +223,19 @@ class CanaryTest:
             report=self._report,
         )
 
-    async def _measure(self, servers: CanaryServers) -> None:
+    async def _measure_writes(self, servers: CanaryServers) -> None:
         await self._publish(servers)
         await self._withdraw(servers)
-        await self._try_fence()
+        await self._test_fencing()
         await self._test_conditional_write()
-        await servers.before_write()
+        await servers.record_serials()
         took_s, start_mono = await self._delete(), self._now_mono()
         self._record_result("delete_seconds", took_s, f"test record deleted in {format_ms(took_s)}")
         self.measurements["deleted"] = await servers.verify_removed(ADDRESS, None, start_mono)
         self._stale_servers = tuple(map(str, servers.stale_servers))
 
     async def _publish(self, servers: CanaryServers) -> None:
-        await servers.before_write()
+        await servers.record_serials()
         took_s, start_mono = await self._create(), self._now_mono()
         self._record_result("write_seconds", took_s, f"test record written in {format_ms(took_s)}")
         rrset = await self._wait_readable(ADDRESS, WITHDRAWN)
@@ -250,7 +250,7 @@ class CanaryTest:
         self.measurements["served"] = await servers.verify_published(rrset, start_mono)
 
     async def _withdraw(self, servers: CanaryServers) -> None:
-        await servers.before_write()
+        await servers.record_serials()
         try:
             took_s = await self._write(self._canary_rrset(self.measurements["ttl_asked"], ADDRESS))
             start_mono, rrset = self._now_mono(), await self._wait_readable(ADDRESS)
@@ -270,14 +270,14 @@ class CanaryTest:
         try:
             return await self._write(self._canary_rrset(ttl, ADDRESS, WITHDRAWN))
         except ProviderRefusal as error:
-            if ttl >= TTL_S_USUAL:
+            if ttl >= TTL_S_DEFAULT:
                 raise
             refusal = error
         # Retry with the usual TTL, to find out whether the short TTL caused the refusal.
-        elapsed_s = await self._write(self._canary_rrset(TTL_S_USUAL, ADDRESS, WITHDRAWN))
+        elapsed_s = await self._write(self._canary_rrset(TTL_S_DEFAULT, ADDRESS, WITHDRAWN))
         self._report(
             "warning",
-            f"the provider accepted the test record only with a TTL of {TTL_S_USUAL} s; a TTL of "
+            f"the provider accepted the test record only with a TTL of {TTL_S_DEFAULT} s; a TTL of "
             f"{ttl} s was refused: {refusal}",
         )
         return elapsed_s
@@ -285,20 +285,20 @@ class CanaryTest:
     async def _wait_readable(self, *addresses: str) -> RRset | None:
         """Return the test record once it has exactly these addresses; None once it is gone."""
         attempt = 0
-        with trio.move_on_after(READABLE_S_MAX):
+        with trio.move_on_after(READ_BACK_TIMEOUT_S):
             while True:
-                rrset = await self._read()
+                rrset = await self._read_canary()
                 if set(self._last_values) == set(addresses):
                     return rrset
                 attempt += 1
                 await trio.sleep(POLL_BACKOFF.delay_s(attempt, 0.0))
         raise ProviderTemporary(
-            f"{READABLE_S_MAX:g} s after the write, the provider returns "
+            f"{READ_BACK_TIMEOUT_S:g} s after the write, the provider returns "
             f"{', '.join(self._last_values) or 'no test record'} instead of "
             f"{', '.join(addresses) or 'no test record'}"
         )
 
-    async def _try_fence(self) -> None:
+    async def _test_fencing(self) -> None:
         """Write with a token that no instance holds, and report whether the write was rejected."""
         capabilities = self._provider.capabilities
         if not capabilities.marked:
@@ -366,7 +366,7 @@ class CanaryTest:
         self.measurements["ttl_asked"] = ttl
         return RRset(self._key, ttl, addresses)
 
-    async def _read(self) -> RRset | None:
+    async def _read_canary(self) -> RRset | None:
         reading = await self._provider.read(self._zone, frozenset({self._name}))
         rrset = reading.rrsets.get(self._key)
         self._last_values = rrset.values if rrset else ()
@@ -387,7 +387,7 @@ class CanaryTest:
         token = token or self._token
         reading = await self._provider.read(self._zone, frozenset({self._name}))
         old_rrset = reading.rrsets.get(self._key)
-        if old_rrset is not None and not _OWN_ADDRESSES.issuperset(old_rrset.values):
+        if old_rrset is not None and not _CANARY_ADDRESSES.issuperset(old_rrset.values):
             raise ProviderConflict(f"another writer changed {self._key}")
         if old_rrset is None and new_rrset is None:
             raise ProviderConflict(f"another writer removed {self._key}")
@@ -444,10 +444,10 @@ class CanaryTest:
                 await trio.sleep(_RETRY_BACKOFF.delay_s(attempt, 0.0))
 
     async def _remove(self) -> None:
-        if (rrset := await self._read()) is None and self._is_outcome_unknown:
+        if (rrset := await self._read_canary()) is None and self._is_outcome_unknown:
             # Wait before cleaning up, because an interrupted write may still take effect.
             await trio.sleep(max(SETTLE_S, self._provider.capabilities.write_s_max))
-            rrset = await self._read()
+            rrset = await self._read_canary()
         if rrset is None:
             self._record_may_exist = False
             return

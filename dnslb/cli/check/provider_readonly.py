@@ -72,7 +72,7 @@ class ReadOnlyProviderCheck:
         With ``has_canary``, fencing and reloading are left to the canary test, which reports what
         it measures.
         """
-        zones = await self._find_zones([*{lb.name: lb for lb in self._config.with_templates}])
+        zones = await self._find_zones([*{lb.name: lb for lb in self._config.lbs_and_templates}])
         # Without a zone the provider may be unreachable, so an "ok" for it would mislead.
         if zones and not has_canary:
             self._report_fencing(self._provider.capabilities)
@@ -149,7 +149,7 @@ class ReadOnlyProviderCheck:
             sentence = str(error).removeprefix(f"{zone} ")  # The subject already names the zone.
             self._report_finding(ProviderFinding("error", zone, sentence))
             return
-        await self._validate(zone)
+        await self._validate_zone_file(zone)
         names = self._report_names(reading, names)
         if self._bundle.fence is not None:
             self._report_finding(
@@ -182,7 +182,7 @@ class ReadOnlyProviderCheck:
                 self._report_finding(ProviderFinding(finding[0], name, finding[1]))
         return names
 
-    async def _validate(self, zone: str) -> None:
+    async def _validate_zone_file(self, zone: str) -> None:
         if isinstance(provider := self._bundle.unwrapped, features.ZoneFiles):
             ok_finding = ProviderFinding("ok", zone, "the zone file is valid")
             self._report_finding(await _caveat_finding(provider.validate, zone) or ok_finding)

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 import trio
 
-from dnslb.advice.service_checks import MYSQL_ACCOUNT, POSTGRES_POOLER_ADVICE
+from dnslb.advice.service_checks import MYSQL_LOGIN_ADVICE, POSTGRES_POOLER_ADVICE
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks.diagnosis.service_detection import query_server, sample_response
 from dnslb.sources.prober.checks.services import mysql, postgres
@@ -53,7 +53,7 @@ async def service_notices(results: Mapping[Monitor, CheckResult]) -> list[tuple[
                     )
                 elif result.reason.kind == "login-refused":
                     notices[monitor] = (
-                        f"{result.message}. To detect a hung server sooner: {MYSQL_ACCOUNT}. "
+                        f"{result.message}. To detect a hung server sooner: {MYSQL_LOGIN_ADVICE}. "
                         "A login does not detect a failed server behind a pooler such as "
                         "ProxySQL; for a pooler, use an exec check that logs in and runs a "
                         "query"

@@ -111,14 +111,14 @@ def _raft_files(config: Config) -> None:
 
 def _check_kubernetes_library(config: Config) -> None:
     if config.kubernetes is not None:
-        from dnslb.net.kubernetes.session import connector  # noqa: PLC0415 - lazy: start-up
+        from dnslb.net.kubernetes.session import make_connector  # noqa: PLC0415 - lazy: start-up
 
-        connector(None)
+        make_connector(None)
 
 
 def _kubernetes_discovery_problems(config: Config) -> Iterator[Problem]:
     """Yield an error if ``k8s://`` sources cannot work because their library is missing."""
-    k8s_lbs = (lb for lb in config.with_templates if any(p.startswith(K8S) for p in lb.places))
+    k8s_lbs = (lb for lb in config.lbs_and_templates if any(p.startswith(K8S) for p in lb.places))
     if (lb := next(k8s_lbs, None)) is not None:
         from dnslb.net.kubernetes.session import require_package  # noqa: PLC0415 - lazy: start-up
 
@@ -136,12 +136,12 @@ def _kubeconfig(config: Config) -> None:
     """
     if config.kubernetes is not None and config.kubernetes.kubeconfig is not None:
         from dnslb.net.kubernetes.session import (  # noqa: PLC0415 - lazy: start-up
-            connector,
             is_installed,
+            make_connector,
         )
 
         if is_installed():
-            connector(config.kubernetes.kubeconfig)().close()
+            make_connector(config.kubernetes.kubeconfig)().close()
 
 
 def _provider(config: Config) -> None:

@@ -33,7 +33,7 @@ def names_without_zone(config: Config) -> Iterator[tuple[LoadBalancer, str]]:
     if config.file is None:
         return
     files = ZoneFileLocator(config.file.directory, dict(config.file.zones))
-    for lb in config.with_templates:
+    for lb in config.lbs_and_templates:
         try:
             zone = files.zone_of(name := plain_name(lb.name))
         except ProviderError as error:

@@ -25,7 +25,7 @@ from dnslb.net.system.path_checks import exists
 from dnslb.net.tls import OwnCertificateRejected, TlsError, TlsFiles, read_own_certificate
 
 CA_FILES = {"member": f"{SECRETS}/ca.crt", "agent": f"{AGENT}/ca.crt"}
-_FIRST_MEMBERS = "raft-first-members"
+_BOOTSTRAP_KEY = "raft-first-members"
 
 
 class InstallPlan(NamedTuple):
@@ -132,8 +132,8 @@ def with_updated_addresses(file: HostFile, text: str, *, has_state: bool) -> str
     own: dict[str, object] = {
         key: new[key] for key in ("raft-address", "raft-listen") if key in new
     }
-    if _FIRST_MEMBERS in new and not has_state:
-        own[_FIRST_MEMBERS] = new[_FIRST_MEMBERS]
+    if _BOOTSTRAP_KEY in new and not has_state:
+        own[_BOOTSTRAP_KEY] = new[_BOOTSTRAP_KEY]
     if "healthd-listen" in prev:
         healthd_address = _address(prev, "healthd-listen")
         key = "raft-listen" if "raft-listen" in own else "raft-address"
@@ -141,7 +141,7 @@ def with_updated_addresses(file: HostFile, text: str, *, has_state: bool) -> str
         if healthd_address.host in own_hosts:
             own["healthd-listen"] = str(Address(_address(own, key).host, healthd_address.port))
     changes = {key: value for key, value in own.items() if prev.get(key) != value}
-    dropped_keys = [_FIRST_MEMBERS] if _FIRST_MEMBERS in prev and _FIRST_MEMBERS not in own else []
+    dropped_keys = [_BOOTSTRAP_KEY] if _BOOTSTRAP_KEY in prev and _BOOTSTRAP_KEY not in own else []
     return override_settings(text, changes, dropped_keys) if changes or dropped_keys else text
 
 

@@ -12,7 +12,7 @@ from typing import Any
 
 from dnslb.cli.cluster.host_file import SECRETS
 from dnslb.config.load import load_config
-from dnslb.config.syntax.errors import cannot_read
+from dnslb.config.syntax.errors import read_error_text
 from dnslb.errors import DnslbError, LocalError
 from dnslb.net.system.file_io_timeouts import decode_text, read_file
 from dnslb.net.system.path_checks import exists
@@ -52,7 +52,7 @@ def read_shared_config(path: Path) -> tuple[str, dict[str, bytes]]:
     secrets by file name. Raises `DnslbError` if a file is unreadable or two names collide.
     """
     try:
-        text = decode_text(_read(path))
+        text = decode_text(_read_file(path))
         document = tomllib.loads(text)
     except (UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
         raise DnslbError(f"{path} is not valid TOML: {error}") from error
@@ -95,7 +95,7 @@ def validate_shared_config(path: Path, overrides: Settings, members: Iterable[st
     flags += [f"-raft-dir={STATE}", f"-instance-id={overrides['instance-identifier']}"]
     flags += [f"-raft-address={overrides['raft-address']}"]
     flags += [f"-agent={agent}" for agent in overrides.get("agents", ())]
-    document = tomllib.loads(decode_text(_read(path)))
+    document = tomllib.loads(decode_text(_read_file(path)))
     names = {value for value, prefix in _secret_references(document) if prefix == ENV}
     config = load_config(flags, {name: os.environ[name] for name in names})
     non_members = set(config.agents).difference(members)
@@ -107,11 +107,11 @@ def validate_shared_config(path: Path, overrides: Settings, members: Iterable[st
         )
 
 
-def _read(path: Path) -> bytes:
+def _read_file(path: Path) -> bytes:
     try:
         content = read_file(path, FILE_BYTES_MAX)
     except (OSError, ValueError) as error:
-        raise LocalError(cannot_read(path, getattr(error, "strerror", error))) from error
+        raise LocalError(read_error_text(path, getattr(error, "strerror", error))) from error
     if len(content) > FILE_BYTES_MAX:
         raise DnslbError(f"{path} is larger than {FILE_BYTES_MAX} bytes")
     return content
@@ -127,7 +127,7 @@ def _read_referenced_file(settings: Path, value: str) -> bytes:
             f"cannot find {value} in the current directory, but it exists next to {settings}: "
             "run the command from the configuration file's directory"
         )
-    return _read(Path(value))
+    return _read_file(Path(value))
 
 
 def _read_env_secret(settings: Path, name: str) -> bytes:

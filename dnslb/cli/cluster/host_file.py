@@ -12,7 +12,7 @@ from typing import Literal
 
 import msgspec
 
-from dnslb.config.syntax.errors import cannot_read
+from dnslb.config.syntax.errors import read_error_text
 from dnslb.config.syntax.value_parsing import is_world_readable
 from dnslb.errors import DnslbError, LocalError
 from dnslb.net.system.file_io_timeouts import read_file
@@ -65,7 +65,7 @@ def read(path: Path) -> HostFile:
     try:
         data = read_file(path, FILE_BYTES_MAX)
     except OSError as error:
-        raise LocalError(cannot_read(path, error.strerror)) from error
+        raise LocalError(read_error_text(path, error.strerror)) from error
     try:
         envelope = msgspec.json.decode(data, type=_ChecksummedContent)
     except (msgspec.MsgspecError, ValueError) as error:

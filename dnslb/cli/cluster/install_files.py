@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from dnslb.config.syntax.errors import cannot_read
+from dnslb.config.syntax.errors import read_error_text
 from dnslb.errors import LocalError
 from dnslb.net.system.file_io_timeouts import sync_directory
 
@@ -31,7 +31,7 @@ def read_installed(path: Path) -> bytes | None:
     except FileNotFoundError:
         return None
     except OSError as error:
-        raise LocalError(cannot_read(path, error.strerror)) from error
+        raise LocalError(read_error_text(path, error.strerror)) from error
 
 
 class NewFile(NamedTuple):
@@ -54,7 +54,7 @@ def replace_files(files: Sequence[NewFile]) -> list[Path]:
     staged_paths = {file.path: file.path.with_name(f".{file.path.name}.new") for file in files}
     try:
         for file in files:
-            _stage(file, staged_paths[file.path])
+            _write_staged_file(file, staged_paths[file.path])
         for file in files:
             staged_paths[file.path].replace(file.path)
         for file in files:
@@ -67,7 +67,7 @@ def replace_files(files: Sequence[NewFile]) -> list[Path]:
     return changed_paths
 
 
-def _stage(new_file: NewFile, path: Path) -> None:
+def _write_staged_file(new_file: NewFile, path: Path) -> None:
     path.unlink(missing_ok=True)
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
     with open(os.open(path, flags, 0o600), "wb") as file:

@@ -11,7 +11,7 @@ from typing import Self, TypeVar
 import msgspec
 
 from dnslb.cli.cluster.install_files import NewFile, replace_files
-from dnslb.config.syntax.errors import cannot_read, describe_found
+from dnslb.config.syntax.errors import describe_value, read_error_text
 from dnslb.config.syntax.flag_types import HOST, NAME, host_port
 from dnslb.election.raft.consensus.log import MEMBERS_MAX
 from dnslb.errors import DnslbError, LocalError
@@ -128,7 +128,7 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
                 "you ran dnslb cluster new, or use --dir"
             ) from error
         except OSError as error:
-            raise LocalError(cannot_read(path, error.strerror)) from error
+            raise LocalError(read_error_text(path, error.strerror)) from error
         except (msgspec.MsgspecError, ValueError) as error:
             raise DnslbError(f"{path} is corrupt: {error}") from error
 
@@ -163,7 +163,7 @@ def _parse_id_pairs(specs: Sequence[str], parse: Callable[[str], T], example: st
             name, address = NAME.read(name), parse(text)
         except ValueError:
             raise DnslbError(
-                f"expected ID=HOST, such as {example}, {describe_found(spec)}"
+                f"expected ID=HOST, such as {example}, {describe_value(spec)}"
             ) from None
         if name in addresses:
             raise DnslbError(f"the host id {name!r} is given twice")

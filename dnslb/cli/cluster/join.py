@@ -36,7 +36,7 @@ from dnslb.cli.cluster.single_instance_zone_handover import release_zones
 from dnslb.cli.cluster.systemd_and_address_checks import FileOwnership, SystemdService
 from dnslb.cli.framework.control_client import call_control_api
 from dnslb.config.load import default_control_socket, load_config
-from dnslb.config.syntax.errors import ConfigProblems, describe_found
+from dnslb.config.syntax.errors import ConfigProblems, describe_value
 from dnslb.config.syntax.flag_types import Address, host_port
 from dnslb.election.raft.storage.sibling_directories import SiblingMember, sibling_members
 from dnslb.election.state_directory import is_in_use
@@ -122,7 +122,7 @@ def _with_listen_address(file: HostFile, listen: str) -> HostFile:
         bind_address = host_port(split_address(file.address)[1] if is_member else 0).read(listen)
     except ValueError:
         raise DnslbError(
-            f"--listen: expected a host or HOST:PORT, {describe_found(listen)}"
+            f"--listen: expected a host or HOST:PORT, {describe_value(listen)}"
         ) from None
     if not is_member:  # An agent opens no port.
         return msgspec.structs.replace(file, address=bind_address.host)

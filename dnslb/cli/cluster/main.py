@@ -9,7 +9,7 @@ from dnslb.cli.cluster import manage_hosts
 from dnslb.cli.cluster.join import join
 from dnslb.cli.framework.arguments import Arguments, parse_arguments
 from dnslb.cli.framework.help_lookup import render, subcommands
-from dnslb.cli.framework.help_pages import CLUSTER, CLUSTER_NEW
+from dnslb.cli.framework.help_pages import CLUSTER, CLUSTER_NEW_PAGE
 from dnslb.cli.framework.options import (
     AGENTS,
     CLUSTER_DIRECTORY,
@@ -17,7 +17,7 @@ from dnslb.cli.framework.options import (
     LISTEN,
     SHARED_CONFIG,
 )
-from dnslb.config.syntax.errors import describe_found, typo_hint
+from dnslb.config.syntax.errors import describe_value, typo_hint
 from dnslb.errors import DnslbError
 
 
@@ -30,10 +30,10 @@ def run(argv: Sequence[str]) -> int:
     if (page := pages.get(action)) is None:
         raise DnslbError(
             f"expected one of {', '.join(pages)}, "
-            f"{describe_found(action)}{typo_hint(action, pages)}"
+            f"{describe_value(action)}{typo_hint(action, pages)}"
         )
     # For compatibility, renew accepts --agent and ignores it.
-    options = CLUSTER_NEW.options if action == "renew" else page.options
+    options = CLUSTER_NEW_PAGE.options if action == "renew" else page.options
     _run_subcommand(
         action, parse_arguments(argv[1:], options, page.usage, of_daemon=False), page.usage
     )

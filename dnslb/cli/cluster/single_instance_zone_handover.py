@@ -20,7 +20,7 @@ from dnslb.errors import DnslbError
 from dnslb.net.clock import Clock
 from dnslb.net.system.path_checks import exists
 
-WORK_S_MAX = 60.0
+TIMEOUT_S = 60.0
 
 
 def release_zones(settings: Path, state: Path, service: SystemdService | None) -> None:
@@ -61,7 +61,7 @@ def _remove_markers(settings: Path) -> list[str]:
     owner_id = config.owner_id or config.instance_id
     markers = ZoneMarkers()
     for provider in config.provider_configs:
-        with_provider(provider, partial(_collect_markers, provider, markers), limit_s=WORK_S_MAX)
+        with_provider(provider, partial(_collect_markers, provider, markers), limit_s=TIMEOUT_S)
     own_markers = {
         zone: token for zone, token in markers.with_owner(owner_id.__eq__).items() if not token.term
     }
@@ -79,5 +79,5 @@ async def _collect_markers(
     config: Config, markers: ZoneMarkers, bundle: ProviderBundle, clock: Clock
 ) -> None:
     if bundle.fence is not None:
-        names = [lb.name for lb in config.with_templates]
+        names = [lb.name for lb in config.lbs_and_templates]
         await collect_markers(config, names, markers, bundle, clock)

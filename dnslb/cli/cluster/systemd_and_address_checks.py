@@ -15,7 +15,7 @@ from dnslb.net.listeners import split_address
 from dnslb.net.system.path_checks import is_dir
 
 SYSTEMD_RUN_DIR = Path("/run/systemd/system")
-SYSTEMCTL_S_MAX = 120.0
+SYSTEMCTL_TIMEOUT_S = 120.0
 """The timeout for systemctl. The unit allows up to a minute for startup."""
 
 
@@ -65,11 +65,11 @@ class FileOwnership(NamedTuple):
     """The service's uid; -1 for that of the current process."""
     group: int = -1
     """The service's gid; -1 for that of the current process."""
-    credentials: frozenset[Path] = frozenset()
+    credential_paths: frozenset[Path] = frozenset()
     """Files and directories that systemd reads as root on the service's behalf (LoadCredential)."""
 
     def owner_of(self, secret: Path) -> int:
-        return -1 if self.credentials & {secret, secret.parent} else self.user
+        return -1 if self.credential_paths & {secret, secret.parent} else self.user
 
 
 class SystemdService:
@@ -123,7 +123,7 @@ class SystemdService:
                 capture_output=True,
                 text=True,
                 check=False,
-                timeout=SYSTEMCTL_S_MAX,
+                timeout=SYSTEMCTL_TIMEOUT_S,
             )
         except (OSError, subprocess.TimeoutExpired) as error:
             reason = error.strerror if isinstance(error, OSError) else "timed out"

@@ -120,7 +120,7 @@ class DemoOutput:
         columns = min(shutil.get_terminal_size().columns, _WIDTH_MAX)
         self._width = sys.maxsize if is_plain else max(40, columns)  # plain output is not wrapped
 
-    def _paint(self, text: str, colour: str) -> str:
+    def _color(self, text: str, colour: str) -> str:
         return text if self._is_plain else f"\033[{colour}m{text}\033[0m"
 
     def _print(self, text: str = "") -> None:
@@ -131,22 +131,22 @@ class DemoOutput:
         text_width = self._width - len(prefix)
         for i, part in enumerate(textwrap.wrap(text, text_width) or [""]):
             start = prefix if i == 0 else " " * len(prefix)
-            self._print(self._paint(start, _DIM) + self._paint(part, colour))
+            self._print(self._color(start, _DIM) + self._color(part, colour))
 
     def print_intro(self, members: Sequence[str], advice: str, config: Path, zone: Path) -> None:
         """Print the introduction, with the dnslbctl command for the addresses in ``members``."""
-        self._print(self._paint("dnslb demo", _BOLD) + " · three real daemons, all on this machine")
+        self._print(self._color("dnslb demo", _BOLD) + " · three real daemons, all on this machine")
         self._print("To watch it in the console, run in another terminal:")
         leader_flag = f"--leader multi:///{','.join(members)}"
-        self._print(self._paint(f"  {_program_command('dnslbctl')} {leader_flag}", _BLUE))
+        self._print(self._color(f"  {_program_command('dnslbctl')} {leader_flag}", _BLUE))
         self._print(advice)
         self._print()
         self._print(
             "The daemons check four endpoints of one name; the leader writes the zone file."
         )
-        self._print(self._paint(f"configuration  {config}", _DIM))
-        self._print(self._paint(f"zone file      {zone}", _DIM))
-        self._print(self._paint("Press Ctrl-C to stop and clean up.", _DIM))
+        self._print(self._color(f"configuration  {config}", _DIM))
+        self._print(self._color(f"zone file      {zone}", _DIM))
+        self._print(self._color("Press Ctrl-C to stop and clean up.", _DIM))
 
     def print_step(self, title: str) -> None:
         """Print the heading of a scenario step."""

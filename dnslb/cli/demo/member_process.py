@@ -38,7 +38,7 @@ def run_daemon(
     for stream, descriptor in enumerate((devnull, devnull, log_fd)):
         os.dup2(descriptor, stream)
     for flag in FLAGS:
-        os.environ.pop(flag.variable, None)
+        os.environ.pop(flag.env_variable, None)
     os.environ.update(environ)
     while wait_for is not None and not exists(wait_for):
         time.sleep(0.05)

@@ -42,7 +42,7 @@ PRELOADED_MODULES = (
 Importing them takes a second, so it is done once before forking.
 """
 START_S_MAX = 90.0
-_PORTS = range(32_000, 32_768)
+_PORT_RANGE = range(32_000, 32_768)
 """The ports that the demo may use.
 
 They lie below the ephemeral range, where another process could take a port before the member binds
@@ -230,9 +230,9 @@ def free_ports(count: int) -> list[int]:
     Raises `DnslbError` if there are too few.
     """
     ports: list[int] = []
-    for port in random.sample(_PORTS, len(_PORTS)):
+    for port in random.sample(_PORT_RANGE, len(_PORT_RANGE)):
         with contextlib.suppress(OSError), socket.create_server((LOOPBACK, port)):
             ports.append(port)
         if len(ports) == count:
             return ports
-    raise DnslbError(f"demo: not enough free ports between {_PORTS[0]} and {_PORTS[-1]}")
+    raise DnslbError(f"demo: not enough free ports between {_PORT_RANGE[0]} and {_PORT_RANGE[-1]}")

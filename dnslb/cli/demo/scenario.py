@@ -102,7 +102,7 @@ async def clear_drain(demo: DemoState) -> None:
     await demo.send_command(f"the operator runs: dnslbctl clear {address}", "clear", address)
 
 
-async def power_cut(demo: DemoState) -> None:
+async def cut_power(demo: DemoState) -> None:
     demo.crash_endpoints(
         "power outage: three of the four endpoints fail at once", *demo.endpoints[1:]
     )
@@ -197,7 +197,7 @@ ENDPOINT_SCENARIO = DemoScenario(
         (20.0, restore_agent_network),
         (23.0, drain),
         (28.0, clear_drain),
-        (33.0, power_cut),
+        (33.0, cut_power),
         (40.0, approve),
         (45.0, restore_power),
     ),

@@ -14,7 +14,7 @@ from dnslb.config.syntax.errors import (
     FromFlag,
     Problem,
     ProblemCollector,
-    describe_found,
+    describe_value,
 )
 from dnslb.config.syntax.flag_types import Flag
 from dnslb.config.syntax.raw_and_parsed_values import RawValue, SettingValues, read_value
@@ -57,7 +57,7 @@ class Arguments:
     def single_positional(self, noun: str, usage: str) -> str:
         """Return the only positional argument. Raises `DnslbError` if there is not exactly one."""
         if len(self.args) != 1:
-            detail = describe_found(self.args[1]) if self.args else "found nothing"
+            detail = describe_value(self.args[1]) if self.args else "found nothing"
             raise DnslbError(f"expected one {noun}, {detail}\nusage: {usage}")
         return self.args[0]
 
@@ -94,9 +94,9 @@ def parse_arguments(
                 raise DnslbError(f"{argument.written_name} needs a value\nusage: {usage}")
             texts.setdefault(argument.name, []).append(argument.value)
         elif argument.flag is not None or (defer_errors and not argument.name):
-            flags += argument.written
+            flags += argument.raw_args
         elif not argument.name:
-            positionals += argument.written
+            positionals += argument.raw_args
         elif defer_errors:
             flag_errors.append(Problem(COMMAND_LINE, unknown_flag_error(argument, known_flags)))
         else:

@@ -78,7 +78,7 @@ def _arguments(page: HelpPage, page_args: Sequence[str]) -> dict[str, str]:
 
 def _flags(page: HelpPage, word: str) -> dict[str, str]:
     """Return the flags of a command, with a single dash if ``word`` was typed that way."""
-    choices = {format_flag(name): flag.meaning.splitlines()[0] for name, flag in page.flags.items()}
+    choices = {format_flag(name): flag.help.splitlines()[0] for name, flag in page.flags.items()}
     choices["--help"] = "show the help"
     if word == "-" or word.startswith("--"):
         return choices

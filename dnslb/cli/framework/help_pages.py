@@ -42,7 +42,7 @@ CHECK = HelpPage(
     "do. Each endpoint is health-checked once from this machine; exec checks are skipped.\n\n"
     "Exits with 0 if there are no errors, else with 1. Unhealthy endpoints are only warnings.",
     ("dnslb check --config dnslb.toml",),
-    (options.CONFIG, options.OFFLINE_FLAG, options.JSON),
+    (options.CONFIG, options.OFFLINE_FLAG, options.JSON_FLAG),
     takes_daemon_flags=True,
 )
 CHECK_PROVIDER = HelpPage(
@@ -53,7 +53,7 @@ CHECK_PROVIDER = HelpPage(
     "skew. It changes no records unless you give --canary, and is safe to run beside the daemon."
     "\n\nExits with 0 if there are no errors, else with 1.",
     ("dnslb check provider --config dnslb.toml --canary canary.example.org",),
-    (options.CONFIG, options.CANARY, options.JSON),
+    (options.CONFIG, options.CANARY_FLAG, options.JSON_FLAG),
     takes_daemon_flags=True,
 )
 PLAN = HelpPage(
@@ -68,7 +68,7 @@ PLAN = HelpPage(
     "A critical problem, such as a missing zone or a zone with another owner, changes the exit "
     "code only with --check, which then exits with 1.",
     ("dnslb plan --config dnslb.toml", "dnslb plan --config dnslb.toml --apply b387be24e8e5"),
-    (options.CONFIG, options.JSON, options.CHECK, options.APPLY_FLAG),
+    (options.CONFIG, options.JSON_FLAG, options.CHECK, options.APPLY_FLAG),
     takes_daemon_flags=True,
 )
 SIMULATE_PAGE = HelpPage(
@@ -92,7 +92,7 @@ REPLAY_PAGE = HelpPage(
     "changed.\n\n"
     "Exits with 0 if the changes are the same, and with 2 if they differ.",
     ("dnslb replay --config new.toml --since 6h", "dnslb replay --journal ./journal --exact"),
-    (options.CONFIG, options.SINCE_FLAG, options.JOURNAL, options.JSON, options.EXACT),
+    (options.CONFIG, options.SINCE_FLAG, options.JOURNAL_FLAG, options.JSON_FLAG, options.EXACT),
     takes_daemon_flags=True,
 )
 DEMO_PAGE = HelpPage(
@@ -116,7 +116,7 @@ CLUSTER = HelpPage(
         "sudo dnslb cluster join a.dnslb",
     ),
 )
-CLUSTER_NEW = HelpPage(
+CLUSTER_NEW_PAGE = HelpPage(
     "cluster new",
     "ID=HOST[:PORT]... --config FILE [--agent ID=HOST ...] [--dir DIR]",
     "create a CA, and a host file for each host",
@@ -127,7 +127,7 @@ CLUSTER_NEW = HelpPage(
     (options.SHARED_CONFIG, options.AGENTS, options.CLUSTER_DIRECTORY),
     positionals="names",
 )
-CLUSTER_JOIN = HelpPage(
+CLUSTER_JOIN_PAGE = HelpPage(
     "cluster join",
     "FILE [--listen HOST[:PORT]] [--dir DIR]",
     "set up this host from its host file, and start dnslb",
@@ -145,10 +145,10 @@ CLUSTER_ADD = HelpPage(
     "Create host files (ID.dnslb) for additional members or agents, and print the steps that add "
     "them to the running cluster.",
     ("dnslb cluster add d=10.0.0.4 e=10.0.0.5",),
-    CLUSTER_NEW.options,
+    CLUSTER_NEW_PAGE.options,
     positionals="names",
 )
-CLUSTER_RENEW = HelpPage(
+CLUSTER_RENEW_PAGE = HelpPage(
     "cluster renew",
     "[ID ...] [--config FILE] [--dir DIR]",
     "recreate host files with new certificates",
@@ -158,17 +158,17 @@ CLUSTER_RENEW = HelpPage(
     (options.SHARED_CONFIG, options.CLUSTER_DIRECTORY),
     positionals="names",
 )
-CLUSTER_MOVE = HelpPage(
+CLUSTER_MOVE_PAGE = HelpPage(
     "cluster move",
     "ID=HOST[:PORT]... [--config FILE] [--dir DIR]",
     "change a host's address, and recreate its host file",
     "Change the addresses of the given hosts in cluster.json, recreate their files (ID.dnslb), "
     "and print the steps that apply the change to the running cluster.",
     ("dnslb cluster move b=10.1.0.2",),
-    CLUSTER_RENEW.options,
+    CLUSTER_RENEW_PAGE.options,
     positionals="names",
 )
-CLUSTER_REMOVE = HelpPage(
+CLUSTER_REMOVE_PAGE = HelpPage(
     "cluster remove",
     "ID... [--dir DIR]",
     "remove hosts from the host list (cluster.json)",
@@ -186,7 +186,7 @@ PKI = HelpPage(
     "and dnslbctl users. Existing files are never overwritten.",
     ("dnslb pki init", "dnslb pki issue fra-1 --role member --host 10.0.0.1"),
 )
-PKI_INIT = HelpPage(
+PKI_INIT_PAGE = HelpPage(
     "pki init",
     "[--dir DIR] [--days N]",
     "create a CA",
@@ -195,7 +195,7 @@ PKI_INIT = HelpPage(
     ("dnslb pki init --dir pki",),
     (options.PKI_DIRECTORY, options.CA_VALID_DAYS),
 )
-PKI_ISSUE = HelpPage(
+PKI_ISSUE_PAGE = HelpPage(
     "pki issue",
     "NAME --role ROLE [--host HOST ...] [--dir DIR] [--days N]",
     "issue a certificate for a member, agent or user",
@@ -216,11 +216,11 @@ ADOPT_PAGE = HelpPage(
     "so that dnslb may write to the zone. Stop the other owner's instances first. The command "
     "shows the marker, and asks for confirmation.",
     ("dnslb adopt example.org --config dnslb.toml --from old-cluster",),
-    (options.CONFIG, options.ALL_FLAG, options.FROM_OWNER),
+    (options.CONFIG, options.ALL_FLAG, options.FROM_OWNER_FLAG),
     takes_daemon_flags=True,
     positionals="names",
 )
-FENCE_RESET = HelpPage(
+FENCE_RESET_PAGE = HelpPage(
     "fence reset",
     "ZONE|--all --config FILE [--yes]",
     "remove a zone's stale ownership marker",
@@ -232,7 +232,7 @@ FENCE_RESET = HelpPage(
     takes_daemon_flags=True,
     positionals="names",
 )
-NOTIFY_TEST = HelpPage(
+NOTIFY_TEST_PAGE = HelpPage(
     "notify test",
     "--config FILE",
     "send a test alert",
@@ -242,7 +242,7 @@ NOTIFY_TEST = HelpPage(
     (options.CONFIG,),
     takes_daemon_flags=True,
 )
-CONFIG_CONVERT = HelpPage(
+CONFIG_CONVERT_PAGE = HelpPage(
     "config convert",
     "FILE.yaml [-o FILE] [--owner-id ID]",
     "convert the Go dnslb's YAML configuration to TOML",
@@ -253,7 +253,7 @@ CONFIG_CONVERT = HelpPage(
     (options.OUTPUT, options.CONVERT_OWNER_ID),
     positionals="files",
 )
-RAFT_RECOVER = HelpPage(
+RAFT_RECOVER_PAGE = HelpPage(
     "raft recover",
     "--config FILE [--dead ID ... | --from FILE] [--dry-run]",
     "rebuild a cluster that has permanently lost its quorum",
@@ -267,7 +267,7 @@ RAFT_RECOVER = HelpPage(
         "dnslb raft recover --config dnslb.toml --dead fra-2 --dead fra-3",
         "dnslb raft recover --config dnslb.toml --from backup.snapshot",
     ),
-    (options.CONFIG, options.DEAD_FLAG, options.FROM_SNAPSHOT, options.DRY_RUN),
+    (options.CONFIG, options.DEAD_FLAG, options.FROM_SNAPSHOT_FLAG, options.DRY_RUN),
     takes_daemon_flags=True,
 )
 COMPLETION = HelpPage(

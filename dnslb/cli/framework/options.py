@@ -28,7 +28,7 @@ DEFAULT_PKI_DIRECTORY = Path("pki")
 
 CONFIG: Flag[Path | None] = Flag("cfg", _FILE, None, "the configuration file of the daemon")
 """The --config flag, declared here only for the help pages; `load_config` parses it."""
-JSON: Flag[bool] = Flag("json", SWITCH, False, "print the result as JSON")
+JSON_FLAG: Flag[bool] = Flag("json", SWITCH, False, "print the result as JSON")
 
 # Options of `init` and `config convert`.
 OUTPUT: Flag[Path | None] = Flag(
@@ -51,7 +51,7 @@ CONVERT_OWNER_ID: Flag[str | None] = Flag(
 OFFLINE_FLAG: Flag[bool] = Flag(
     "offline", SWITCH, False, "skip the health checks; send nothing over the network"
 )
-CANARY: Flag[str | None] = Flag(
+CANARY_FLAG: Flag[str | None] = Flag(
     "canary",
     TEXT.with_placeholder("NAME"),
     None,
@@ -78,7 +78,7 @@ SINCE_FLAG: Flag[str | None] = Flag(
     "start time: a duration ago (15m), a UTC time (03:12) or an RFC 3339 timestamp (default: "
     "24h ago; with --journal, the start of the journal)",
 )
-JOURNAL: Flag[Path | None] = Flag(
+JOURNAL_FLAG: Flag[Path | None] = Flag(
     "journal",
     _DIRECTORY,
     None,
@@ -100,7 +100,7 @@ CLUSTER: Flag[bool] = Flag(
 
 # Options of `adopt`, `fence reset` and `raft recover`.
 ALL_FLAG: Flag[bool] = Flag("all", SWITCH, False, "act on all configured zones instead of ZONE")
-FROM_OWNER: Flag[str | None] = Flag(
+FROM_OWNER_FLAG: Flag[str | None] = Flag(
     "from",
     TEXT.with_placeholder("OWNER"),
     None,
@@ -113,7 +113,7 @@ DEAD_FLAG: Flag[tuple[str, ...]] = Flag(
     (),
     "confirm that this member is permanently lost; repeatable",
 )
-FROM_SNAPSHOT: Flag[Path | None] = Flag(
+FROM_SNAPSHOT_FLAG: Flag[Path | None] = Flag(
     "from", _FILE, None, "restore a snapshot from 'dnslbctl raft snapshot save'"
 )
 DRY_RUN: Flag[bool] = Flag("dry-run", SWITCH, False, "show what would be done, and change nothing")
@@ -141,7 +141,7 @@ PKI_DIRECTORY: Flag[Path] = Flag(
 VALID_DAYS: Flag[int | None] = Flag(
     "days", integer(1, CA_DAYS), None, f"days until the certificate expires (default: {CERT_DAYS})"
 )
-CA_VALID_DAYS = replace(VALID_DAYS, meaning=f"days until the CA expires (default: {CA_DAYS})")
+CA_VALID_DAYS = replace(VALID_DAYS, help=f"days until the CA expires (default: {CA_DAYS})")
 
 # Options of `cluster`.
 SHARED_CONFIG: Flag[Path | None] = Flag(

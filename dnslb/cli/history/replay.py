@@ -12,7 +12,7 @@ from dnslb.api.legacy_text import change_event, change_in_past_tense
 from dnslb.api.text import plural
 from dnslb.cli.framework.arguments import Arguments, parse_arguments
 from dnslb.cli.framework.help_pages import REPLAY_PAGE
-from dnslb.cli.framework.options import EXACT, JOURNAL, JSON, SINCE_FLAG
+from dnslb.cli.framework.options import EXACT, JOURNAL_FLAG, JSON_FLAG, SINCE_FLAG
 from dnslb.cli.framework.provider_access import load_command_config
 from dnslb.config.config import Config
 from dnslb.control.why import parse_past_time
@@ -39,10 +39,10 @@ def run(argv: Sequence[str]) -> int:
 
     Raises `DnslbError` if the journal or the configuration is unusable.
     """
-    arguments = parse_arguments(argv, (SINCE_FLAG, JOURNAL, JSON, EXACT), USAGE)
+    arguments = parse_arguments(argv, (SINCE_FLAG, JOURNAL_FLAG, JSON_FLAG, EXACT), USAGE)
     if arguments.args:
         raise DnslbError(f"unexpected argument {arguments.args[0][:80]!r}\nusage: {USAGE}")
-    if arguments[EXACT] and (arguments[SINCE_FLAG] or arguments[JSON]):
+    if arguments[EXACT] and (arguments[SINCE_FLAG] or arguments[JSON_FLAG]):
         raise DnslbError("--exact cannot be combined with --since or --json")
     with translate_read_errors():
         directory, settings = _journal_and_settings(arguments)
@@ -54,7 +54,7 @@ def run(argv: Sequence[str]) -> int:
 def _replay(directory: Path, settings: Settings | None, arguments: Arguments) -> int:
     archive = JournalArchive(directory)
     earliest_wall = since_wall = archive.earliest_complete_time()
-    if arguments[SINCE_FLAG] or not arguments[JOURNAL]:
+    if arguments[SINCE_FLAG] or not arguments[JOURNAL_FLAG]:
         since_wall = _parse_since(arguments[SINCE_FLAG] or _DEFAULT_SINCE)
     if earliest_wall > since_wall:
         print(
@@ -65,8 +65,10 @@ def _replay(directory: Path, settings: Settings | None, arguments: Arguments) ->
     simulation = simulate_what_if(archive, settings, max(earliest_wall, since_wall - _WARM_UP_S))
     changes = [change for change in simulation.real if (change.applied_wall or 0.0) > since_wall]
     known = [change for change in changes if not simulation.was_inactive_during(change)]
-    comparisons = compare(known, [change for change in simulation.made if change.wall > since_wall])
-    if arguments[JSON]:
+    comparisons = compare(
+        known, [change for change in simulation.simulated if change.wall > since_wall]
+    )
+    if arguments[JSON_FLAG]:
         print(json.dumps([_row_to_json(row) for row in comparisons]))
     else:
         _print_comparison(comparisons, since_wall)
@@ -81,7 +83,7 @@ def _replay(directory: Path, settings: Settings | None, arguments: Arguments) ->
 
 def _journal_and_settings(arguments: Arguments) -> tuple[Path, Settings | None]:
     """Return the journal directory and the settings to replay with (None: the recorded ones)."""
-    journal_dir = arguments[JOURNAL]
+    journal_dir = arguments[JOURNAL_FLAG]
     if journal_dir is not None and not list_journal_files(journal_dir):
         raise DnslbError(f"{journal_dir} contains no journal files (such as 00000001.jsonl.gz)")
     if journal_dir is not None and not arguments.flags:
@@ -119,21 +121,21 @@ def _replay_exactly(directory: Path) -> int:
         if isinstance(part, SkippedFile):
             skipped_files.append(part)
             continue
-        recorded, again = old_filter.decisions(part.recorded), new_filter.decisions(part.again)
+        recorded, again = old_filter.decisions(part.recorded), new_filter.decisions(part.actual)
         if again != recorded:
             print(
                 f"{to_time(part.wall)}: first difference, after "
                 f"{plural(count, 'identical decision')}"
             )
             for line in part.recorded:
-                if line not in part.again:
+                if line not in part.actual:
                     print(f"- {line.decode()}")
-            for line in part.again:
+            for line in part.actual:
                 if line not in part.recorded:
                     print(f"+ {line.decode()}")
             return 2
-        count += len(part.again)
-        is_reworded |= part.again != part.recorded
+        count += len(part.actual)
+        is_reworded |= part.actual != part.recorded
     for file in skipped_files:
         print(f"dnslb: skipped {file.path.name}: {file.reason}", file=sys.stderr)
     if not count:

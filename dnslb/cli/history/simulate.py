@@ -26,7 +26,7 @@ from dnslb.model.dns.records import Change
 from dnslb.net.clock import wall_s
 
 USAGE = SIMULATE_PAGE.usage
-_WRITES_SINCE_S = 86_400.0
+_WRITES_LOOKBACK_S = 86_400.0
 
 
 def run(argv: Sequence[str]) -> int:
@@ -42,7 +42,7 @@ def run(argv: Sequence[str]) -> int:
         state = archive.state_at(now_wall)
         recent_changes = state.status(now_wall)[0].changes
         update_time = measure_update_time(recent_changes) or measure_update_time(
-            archive.changes(now_wall - _WRITES_SINCE_S)
+            archive.changes(now_wall - _WRITES_LOOKBACK_S)
         )
     outage = simulate_outage(state, now_wall, subjects)
     rows = [*_result_rows(outage, update_time)]

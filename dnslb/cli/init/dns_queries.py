@@ -29,7 +29,7 @@ class ExistingRecords:
     """The existing address or CNAME records of a name."""
 
     addresses: tuple[str, ...] = ()
-    alias: str = ""
+    cname: str = ""
     """The target of the name's CNAME, if it has one."""
     wildcard: str = ""
     """The wildcard name that appears to answer for this name, if any."""
@@ -39,7 +39,7 @@ class ExistingRecords:
     blocker: str = ""
     """Why dnslb cannot replace the provider's alias record at the name, and how to fix that."""
     is_plain_cname: bool = True
-    """False if ``alias`` is a provider's own record type, such as ALIAS, or a wildcard's CNAME."""
+    """False if ``cname`` is a provider's own record type, such as ALIAS, or a wildcard's CNAME."""
 
 
 async def find_zone_on_server(server: NameServer, name: str) -> str | None:
@@ -103,7 +103,7 @@ class AuthoritativeLookup:
         for rtype in ("A", "AAAA"):
             response = await self._query(name, rtype)
             if alias := response.find(name, CNAME):
-                return ExistingRecords(alias=decode_name(alias.rdatas[0]).lower(), ttl=alias.ttl)
+                return ExistingRecords(cname=decode_name(alias.rdatas[0]).lower(), ttl=alias.ttl)
             if addresses := response.find(name, RTYPES[rtype]):
                 values += (str(ip_address(rdata)) for rdata in addresses.rdatas)
             ttl = max([ttl, *(rrset.ttl for rrset in response.answer)])

@@ -61,7 +61,7 @@ def findings_of(site: SurveyedName) -> list[Finding]:
         return [Finding("warning", problem)]
     if site.target is not None:
         summary = (
-            f"{site.name} is a CNAME for {site.records.alias}, which passes the check "
+            f"{site.name} is a CNAME for {site.records.cname}, which passes the check "
             f"{site.target.url}. To enable failover, add a second target to its endpoints; "
             "see docs/guides/cname-targets.md"
         )
@@ -71,8 +71,8 @@ def findings_of(site: SurveyedName) -> list[Finding]:
         return list(_service_findings(site))
     assert web_result is not None
     if web_result.auto_check is None or web_result.auto_check.protocol == "tcp":
-        problem = _describe_no_website(site.name, web_result.seen)
-        problem += f". {UDP_ADVICE}" if site.found_nothing else ""
+        problem = _describe_no_website(site.name, web_result.results)
+        problem += f". {UDP_ADVICE}" if site.has_no_service else ""
         if web_result.auto_check is not None:
             problem += ". Only the port is checked, so a failed application would stay in DNS"
         return [Finding("warning", problem)]
@@ -86,7 +86,7 @@ def describe_findings(site: SurveyedName) -> str:
 
 def shared_findings(sites: Sequence[SurveyedName]) -> dict[Finding, list[str]]:
     """Return the findings that apply to several names, with those names."""
-    return {finding: names for finding, names in _details(sites).items() if len(names) > 1}
+    return {finding: names for finding, names in _group_details(sites).items() if len(names) > 1}
 
 
 def print_findings(sites: Sequence[SurveyedName]) -> None:
@@ -96,7 +96,7 @@ def print_findings(sites: Sequence[SurveyedName]) -> None:
     """
     lines = [findings_of(site)[0].labelled_text() for site in sites]
     lines += (
-        f.labelled_text(names) for f, names in _details(sites).items() if f.level == "warning"
+        f.labelled_text(names) for f, names in _group_details(sites).items() if f.level == "warning"
     )
     for line in lines:
         print(_for_terminal(line) if sys.stderr.isatty() else printable(line), file=sys.stderr)
@@ -117,7 +117,7 @@ def _for_terminal(line: str) -> str:
     return text
 
 
-def _details(sites: Sequence[SurveyedName]) -> dict[Finding, list[str]]:
+def _group_details(sites: Sequence[SurveyedName]) -> dict[Finding, list[str]]:
     """Return each finding other than the summaries, with the names that it applies to."""
     names: dict[Finding, list[str]] = {}
     for site in sites:
@@ -131,15 +131,15 @@ def _unchecked_reason(site: SurveyedName) -> str:
     records, name = site.records, site.name
     if site.target is not None:
         return site.target.failure and (
-            f"{name} is a CNAME for {records.alias}, but the check {site.target.url} "
+            f"{name} is a CNAME for {records.cname}, but the check {site.target.url} "
             f"failed ({site.target.failure}): enter a health check URL that works for this target"
         )
-    if records.alias and records.blocker:
-        return f"{name} is an alias for {records.alias} and cannot fail over: {records.blocker}"
-    if records.alias:
+    if records.cname and records.blocker:
+        return f"{name} is an alias for {records.cname} and cannot fail over: {records.blocker}"
+    if records.cname:
         return (
-            f"{name} is a CNAME for {records.alias}, so it cannot have address records. If "
-            f"you own {records.alias}, run dnslb init {records.alias}; otherwise replace the "
+            f"{name} is a CNAME for {records.cname}, so it cannot have address records. If "
+            f"you own {records.cname}, run dnslb init {records.cname}; otherwise replace the "
             "CNAME with address records"
         )
     if not records.addresses:
@@ -157,15 +157,15 @@ def _service_findings(site: SurveyedName) -> Iterator[Finding]:
         yield from _application_findings(check.application)
     else:
         yield Finding("", summary)
-        if check.coverage:
-            yield Finding("warning", check.coverage)
-        yield Finding("note", check.tip)
+        if check.warning:
+            yield Finding("warning", check.warning)
+        yield Finding("note", check.limitation)
 
 
 def _website_findings(
     site: SurveyedName, web: WebProbeResult, auto_check: AutoCheck
 ) -> Iterator[Finding]:
-    results = [result for result in web.seen if result.protocol == auto_check.protocol]
+    results = [result for result in web.results if result.protocol == auto_check.protocol]
     failures = [f"{result.host} failed ({result})" for result in results if not result.is_working]
     host = template_endpoint(site.name, results[0].host).monitor.host_header
     url = f"{auto_check.protocol}://{host}{web.path or site.path or '/'}"
@@ -181,7 +181,7 @@ def _website_findings(
             f"; the name currently resolves through {site.records.wildcard}, and will get its "
             "own records"
         )
-    app_check = web.application or ApplicationCheck(given_path=site.path)
+    app_check = web.application or ApplicationCheck(custom_path=site.path)
     text = ". ".join(
         filter(None, (text, describe_requests(app_check), describe_accepted_status(app_check)))
     )

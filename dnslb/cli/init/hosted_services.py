@@ -55,7 +55,7 @@ _AUTODNS = {
     "autodns-username": "robot",
     "autodns-password": "env:AUTODNS_PASSWORD",
 }
-SERVICES = (
+DNS_SERVICES = (
     HostedDnsService("AutoDNS", ("ns14.net",), settings=_AUTODNS),
     HostedDnsService(
         "SchlundTech", ("schlundtech.de",), settings={**_AUTODNS, "autodns-context": "10"}
@@ -146,7 +146,7 @@ SERVICES = (
 def detect_hosted_service(hosts: Iterable[str]) -> HostedDnsService | None:
     """Return the hosted service that all of these name servers belong to, or None."""
     hosts = tuple(hosts)
-    for service in SERVICES:
+    for service in DNS_SERVICES:
         suffixes = "|".join(suffix.replace(".", r"\.") for suffix in service.servers)
         if hosts and all(re.search(rf"(^|\.)({suffixes})$", host) for host in hosts):
             return service

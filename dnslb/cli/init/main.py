@@ -83,14 +83,14 @@ def run(argv: Sequence[str]) -> int:
         )
     if path is not None and not is_dir(path.absolute().parent):
         raise DnslbError(f"{path} cannot be written: there is no such directory")
-    sites, credentials = _look_up(requested_names, arguments.flags)
+    sites, credentials = _look_up_records(requested_names, arguments.flags)
     if is_interactive():
         sites = list(map(prompt_for_addresses, sites))
     sites = run_async(partial(probe_names, sites))
     if is_interactive():
         sites = list(map(confirm_probe_findings, sites))
         sites[0] = replace(sites[0], location=confirm_unsafe_writes(sites[0].location))
-    if all(site.records.alias and not site.target for site in sites):
+    if all(site.records.cname and not site.target for site in sites):
         raise DnslbError("; ".join(map(describe_findings, sites)))
     sites = run_async(partial(choose_service_checks, sites))
     text = _emit_config(sites, arguments[INIT_OWNER_ID], credentials, path)
@@ -125,7 +125,7 @@ def _parse_names(arguments: Sequence[str]) -> tuple[RequestedName, ...]:
 
 def _require_complete(sites: Sequence[SurveyedName]) -> None:
     """Raise `DnslbError` if the configuration for ``sites`` needs editing before it can run."""
-    if missing_text := sites[0].location.missing:
+    if missing_text := sites[0].location.advice:
         raise DnslbError(f"the configuration is incomplete: {missing_text}")
     if not any(site.has_endpoints for site in sites):
         raise DnslbError(f"the configuration is incomplete: {describe_findings(sites[0])}")
@@ -136,7 +136,7 @@ def _require_complete(sites: Sequence[SurveyedName]) -> None:
         )
 
 
-def _look_up(
+def _look_up_records(
     requested_names: Sequence[RequestedName], flags: Sequence[str]
 ) -> tuple[list[SurveyedName], dict[str, str]]:
     """Return each name's zone and records, and any credentials that were entered at a prompt."""

@@ -15,7 +15,7 @@ from dnslb.cli.init.render import ACCEPT_KEY
 from dnslb.cli.init.survey import SurveyedName
 from dnslb.cli.init.zone_location import ZoneLocation
 from dnslb.errors import DnslbError, InvalidValue
-from dnslb.model.balancers.endpoint_input_parsing import read_address
+from dnslb.model.balancers.endpoint_input_parsing import parse_address
 from dnslb.providers.octodns.write_behaviour import RISK_TEXTS
 
 
@@ -29,7 +29,7 @@ def _prompt(question: str) -> str:
     return line.strip()
 
 
-def _confirms(question: str) -> bool:
+def _confirm(question: str) -> bool:
     return _prompt(f"{question} [y/N]").lower() in ("y", "yes")
 
 
@@ -41,12 +41,12 @@ def prompt_for_addresses(site: SurveyedName) -> SurveyedName:
     """Prompt for the addresses of a name that is not in DNS yet, and return ``site`` with those
     addresses.
     """
-    if site.records.addresses or site.records.alias:
+    if site.records.addresses or site.records.cname:
         return site
     while True:
         reply = _prompt(f"{describe_findings(site)} (or press Enter to skip):")
         try:
-            addresses = tuple(map(read_address, reply.replace(",", " ").split()))
+            addresses = tuple(map(parse_address, reply.replace(",", " ").split()))
             return replace(site, records=ExistingRecords(addresses))
         except InvalidValue as error:
             print(error, file=sys.stderr)
@@ -67,7 +67,7 @@ def confirm_probe_findings(site: SurveyedName) -> SurveyedName:
             f"{site.name} may no longer be hosted on {join_limited(stale_ips, 5)}: requests for an "
             "unrelated host name return the same page. Withdraw from DNS?"
         )
-        if kept_ips and _confirms(question):
+        if kept_ips and _confirm(question):
             records = replace(site.records, addresses=kept_ips)
             return replace(site, records=records, web=site.web.without_servers(stale_ips))
     return site
@@ -80,7 +80,7 @@ def confirm_unsafe_writes(location: ZoneLocation) -> ZoneLocation:
     """
     if location.service is None or not (kind := location.service.unsafe_write_behaviour):
         return location
-    if not _confirms(f"{location.service.title}: {RISK_TEXTS[kind]}. Accept that?"):
+    if not _confirm(f"{location.service.title}: {RISK_TEXTS[kind]}. Accept that?"):
         return location
     return replace(location, octodns={**location.octodns, ACCEPT_KEY: kind})
 

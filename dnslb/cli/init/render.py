@@ -17,7 +17,7 @@ from dnslb.providers.octodns.class_loader import PACKAGED_CLASS_DIR
 
 ACCEPT_KEY = "dnslb-accept-writes"
 WRITE_BEHAVIOUR_DOCS = '"How classes write" in docs/providers/octodns.md'
-COLUMNS = 100
+LINE_WIDTH = 100
 DEFAULT_TTL = Policy().ttl
 
 
@@ -37,8 +37,8 @@ def render_config(sites: Sequence[SurveyedName], owner_id: str | None = None) ->
         lines += _comment(
             "enter your user name below, and put the password in the environment variable:"
         )
-    if location.missing:
-        lines += _comment(location.missing)
+    if location.advice:
+        lines += _comment(location.advice)
     else:
         lines += provider_toml_lines([site.location for site in sites])
         lines += _owner_id_lines(sites, owner_id) if location.settings["provider"] != "file" else ()
@@ -97,7 +97,7 @@ def _comment(text: str) -> Iterator[str]:
     # TOML forbids control characters in comments, and a server's response may contain them.
     safe_text = printable(text)
     yield from textwrap.wrap(
-        safe_text, COLUMNS, initial_indent="# ", subsequent_indent="# ", break_long_words=False
+        safe_text, LINE_WIDTH, initial_indent="# ", subsequent_indent="# ", break_long_words=False
     )
 
 
@@ -120,7 +120,7 @@ def _check_keys(site: SurveyedName) -> dict[str, object]:
 def _loadbalancer_lines(site: SurveyedName, shared: Collection[Finding]) -> list[str]:
     findings = [finding.labelled_text() for finding in findings_of(site) if finding not in shared]
     comment = [line for text in findings for line in _comment(text)]
-    if site.records.alias and site.target is None:
+    if site.records.cname and site.target is None:
         return comment
     name, keys = json.dumps(site.name), _keys(site)
     endpoints = json.dumps(_endpoints(site) or ["ADDRESS", "ADDRESS"])

@@ -61,7 +61,7 @@ class SurveyedName:
     """The path to check that the operator gave, if any."""
     service: ServiceCheck | None = None
     """The check for ``port``; None if the servers were not probed there."""
-    found_nothing: bool = False
+    has_no_service: bool = False
     """Whether no service was found behind the name: it does not seem to be a website, and none of
     the well-known ports responded.
     """
@@ -84,7 +84,7 @@ class SurveyedName:
             return bool(self.target.failure)
         if self.web is not None and self.web.auto_check is None and not self.port:
             return True
-        return self.found_nothing or (self.service is not None and not self.service.is_usable)
+        return self.has_no_service or (self.service is not None and not self.service.is_usable)
 
 
 async def look_up_names(
@@ -171,7 +171,7 @@ async def probe_names(sites: Sequence[SurveyedName]) -> list[SurveyedName]:
 
 
 async def _probe_name(site: SurveyedName, prober: WebProber) -> SurveyedName:
-    addresses, alias = site.records.addresses, site.records.alias
+    addresses, alias = site.records.addresses, site.records.cname
     # A target in the same zone is the operator's own name, whose addresses can fail over instead.
     is_external = address_of(alias, CNAME) and not is_within(alias.lower(), site.location.zone)
     if is_external and site.records.is_plain_cname:
@@ -193,8 +193,8 @@ async def _probe_name(site: SurveyedName, prober: WebProber) -> SurveyedName:
         return replace(site, port=port, port_is="open")
     if await responds_to_dns(addresses):
         return replace(site, port=DNS_PORT, port_is="open")
-    is_silent = all(r.problem and r.problem.kind in ("refused", "timeout") for r in web.seen)
-    return replace(site, web=web, found_nothing=is_silent)
+    is_silent = all(r.problem and r.problem.kind in ("refused", "timeout") for r in web.results)
+    return replace(site, web=web, has_no_service=is_silent)
 
 
 async def choose_service_checks(sites: Sequence[SurveyedName]) -> list[SurveyedName]:

@@ -23,7 +23,7 @@ from dnslb.config.config import FLAGS_BY_KEY, Config
 from dnslb.config.load import load_config
 from dnslb.config.syntax.errors import ConfigProblems
 from dnslb.errors import DnslbError, InvalidValue
-from dnslb.model.balancers.endpoint_input_parsing import read_address
+from dnslb.model.balancers.endpoint_input_parsing import parse_address
 from dnslb.model.names import is_within
 from dnslb.net.dns.name_watcher import LookupFailed
 from dnslb.net.dns.resolver import SystemResolver
@@ -56,7 +56,7 @@ class ZoneLocation:
     octodns: Mapping[str, str] = field(default_factory=dict)
     """The contents of the ``[octodns]`` table."""
     service: HostedDnsService | None = None
-    missing: str = ""
+    advice: str = ""
     """Instructions for the operator if no provider could be determined."""
     hosts: tuple[str, ...] = ()
     """The host names in the zone's NS records, if they were looked up in DNS."""
@@ -229,7 +229,7 @@ def _powerdns_database_location(
             "file. Then run dnslb init again with --provider powerdns --powerdns-key "
             f"file:FILE{url}"
         )
-    return ZoneLocation(zone, "PowerDNS on this machine", (server,), missing=advice)
+    return ZoneLocation(zone, "PowerDNS on this machine", (server,), advice=advice)
 
 
 async def _locate_by_dns(name: str, machine: LocalNameServers) -> ZoneLocation:
@@ -245,7 +245,7 @@ async def _locate_by_dns(name: str, machine: LocalNameServers) -> ZoneLocation:
             "that lists it. Give a TSIG key that may update the zone: --provider bind "
             f"--bind-server 127.0.0.1 --bind-key-file FILE. {_BY_SCRIPT}"
         )
-        return ZoneLocation(zone, "a name server on this machine", (LOCAL_SERVER,), missing=advice)
+        return ZoneLocation(zone, "a name server on this machine", (LOCAL_SERVER,), advice=advice)
     # If a local name server's configuration could not be read, say so in the error. The zone may
     # belong to that server, which may be down because of the same problem.
     note = "".join(f". A local name server was skipped: {text}" for text in machine.problems[:1])
@@ -268,7 +268,7 @@ async def _locate_by_dns(name: str, machine: LocalNameServers) -> ZoneLocation:
             "docs/providers/octodns.md. For any other server or service, such as dnsmasq or Active "
             "Directory, use --provider exec (docs/providers/exec.md)"
         )
-    return ZoneLocation(zone, join_limited(hosts, 3), servers, missing=advice + note)
+    return ZoneLocation(zone, join_limited(hosts, 3), servers, advice=advice + note)
 
 
 def hosted_service_location(
@@ -314,7 +314,7 @@ async def _resolve_name_servers(name: str) -> tuple[str, tuple[NameServer, ...],
 
 def is_address(text: str) -> bool:
     try:
-        read_address(text)
+        parse_address(text)
     except InvalidValue:
         return False
     return True

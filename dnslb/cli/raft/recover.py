@@ -14,8 +14,8 @@ from functools import partial
 
 from dnslb.cli.framework.arguments import parse_arguments
 from dnslb.cli.framework.help_lookup import render
-from dnslb.cli.framework.help_pages import RAFT_RECOVER
-from dnslb.cli.framework.options import DEAD_FLAG, FROM_SNAPSHOT
+from dnslb.cli.framework.help_pages import RAFT_RECOVER_PAGE
+from dnslb.cli.framework.options import DEAD_FLAG, FROM_SNAPSHOT_FLAG
 from dnslb.cli.framework.provider_access import load_command_config, prompt_operator, with_provider
 from dnslb.cli.raft.restore import describe_agent_quorum, restore_snapshot
 from dnslb.config.config import Config
@@ -35,8 +35,8 @@ from dnslb.errors import DnslbError, LocalError, StoreError
 from dnslb.model.election.lease import next_epoch
 from dnslb.net.clock import Clock, wall_s
 
-USAGE = RAFT_RECOVER.usage
-MARKERS_S_MAX = 15.0
+USAGE = RAFT_RECOVER_PAGE.usage
+READ_TIMEOUT_S = 15.0
 """How long a recovery waits for a provider to return the zones' ownership markers."""
 
 
@@ -46,7 +46,7 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     With --dry-run, the result shows whether a real recovery would succeed.
     """
     if not argv:
-        print(render(RAFT_RECOVER))
+        print(render(RAFT_RECOVER_PAGE))
         return 0
     if argv[0] != "recover":
         raise DnslbError(
@@ -54,14 +54,14 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
             "cluster, use 'dnslbctl raft'. To rebuild a cluster that has lost its quorum, "
             f"use: {USAGE}"
         )
-    arguments = parse_arguments(argv[1:], (DEAD_FLAG, FROM_SNAPSHOT), USAGE)
+    arguments = parse_arguments(argv[1:], (DEAD_FLAG, FROM_SNAPSHOT_FLAG), USAGE)
     if arguments.args:
         raise DnslbError(f"unexpected argument {arguments.args[0][:80]!r}\nusage: {USAGE}")
     failed_ids = arguments[DEAD_FLAG]
     config = load_command_config(arguments.flags, environ)
     if config.raft is None:
         raise DnslbError(f"raft recover requires --election raft, not {config.election}")
-    if (snapshot := arguments[FROM_SNAPSHOT]) is not None:
+    if (snapshot := arguments[FROM_SNAPSHOT_FLAG]) is not None:
         return restore_snapshot(config, snapshot, lambda: _highest_marker_epoch(config))
     directory = config.raft.directory
     if (sentence := why_no_store(directory)) is not None:
@@ -90,8 +90,8 @@ def _recover(config: Config, store: SqliteStore, failed_ids: Sequence[str]) -> i
     cluster = inspect_lost_cluster(log, config.instance_id)
     member = RaftServer(config.instance_id, str(config.raft.address), "voter", log.incarnation)
     _validate_failed_ids(cluster, failed_ids)
-    _print(_describe_stored_state(config, cluster))
-    _print(_describe_recovery(config, cluster, member))
+    _print_lines(_describe_stored_state(config, cluster))
+    _print_lines(_describe_recovery(config, cluster, member))
     marker_epoch = _highest_marker_epoch(config)
     if config.dry_run:
         print("Nothing was changed (--dry-run).")
@@ -105,7 +105,7 @@ def _recover(config: Config, store: SqliteStore, failed_ids: Sequence[str]) -> i
         )
     )
     store.close()
-    _print(_describe_next_steps(config, cluster, _verify_recovered_store(config, cluster_id)))
+    _print_lines(_describe_next_steps(config, cluster, _verify_recovered_store(config, cluster_id)))
     return 0
 
 
@@ -119,7 +119,7 @@ def _highest_marker_epoch(config: Config) -> int:
     async def read_markers(provider_config: Config, bundle: ProviderBundle, clock: Clock) -> None:
         fence, provider = bundle.fence, bundle.provider
         zones: set[str] = set()
-        for lb in provider_config.with_templates if fence is not None else ():
+        for lb in provider_config.lbs_and_templates if fence is not None else ():
             zone = await provider.find_zone(lb.name)
             if zone is None or zone in zones:
                 continue
@@ -131,7 +131,7 @@ def _highest_marker_epoch(config: Config) -> int:
 
     for provider_cfg in config.provider_configs:
         try:
-            with_provider(provider_cfg, partial(read_markers, provider_cfg), limit_s=MARKERS_S_MAX)
+            with_provider(provider_cfg, partial(read_markers, provider_cfg), limit_s=READ_TIMEOUT_S)
         except DnslbError as error:
             print(f"Some ownership markers cannot be read: {str(error).rstrip('.')}.")
             print(
@@ -194,7 +194,7 @@ def _confirm_members_lost(cluster: LostCluster, failed_ids: Collection[str]) -> 
 # ----------------------------------------------------------------------------- sentences
 
 
-def _print(lines: Iterable[str]) -> None:
+def _print_lines(lines: Iterable[str]) -> None:
     for line in lines:
         print(line)
 

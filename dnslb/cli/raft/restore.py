@@ -39,7 +39,7 @@ def restore_snapshot(config: Config, path: Path, read_marker_epoch: Callable[[],
             "cluster are permanently gone, move the directory away and try again. Nothing was "
             "changed."
         )
-    saved_state = state_codec.from_snapshot(_read(path), str(path))
+    saved_state = state_codec.from_snapshot(_read_snapshot(path), str(path))
     if is_empty(saved_state.state):
         raise DnslbError(
             f"--from {path}: the snapshot has no records or overrides, so there is nothing to "
@@ -80,7 +80,7 @@ def describe_agent_quorum(agents: Sequence[str]) -> str:
     )
 
 
-def _read(path: Path) -> bytes:
+def _read_snapshot(path: Path) -> bytes:
     try:
         data = read_file(path, SNAPSHOT_BYTES_MAX)
     except OSError as error:

@@ -8,7 +8,7 @@ from functools import partial
 from dnslb.api.text import plural
 from dnslb.cli.framework.arguments import Arguments, parse_arguments
 from dnslb.cli.framework.help_pages import ADOPT_PAGE
-from dnslb.cli.framework.options import ALL_FLAG, FROM_OWNER
+from dnslb.cli.framework.options import ALL_FLAG, FROM_OWNER_FLAG
 from dnslb.cli.framework.provider_access import (
     load_command_config,
     prompt_operator,
@@ -16,7 +16,7 @@ from dnslb.cli.framework.provider_access import (
     with_provider,
 )
 from dnslb.cli.zones.markers import (
-    WORK_S_MAX,
+    TIMEOUT_S,
     adopt_marker,
     apply_to_zones,
     describe_marker,
@@ -38,12 +38,12 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
 
     Raises `DnslbError` if the marker is unreadable or the operator does not confirm.
     """
-    arguments = parse_arguments(argv, (FROM_OWNER, ALL_FLAG), USAGE)
+    arguments = parse_arguments(argv, (FROM_OWNER_FLAG, ALL_FLAG), USAGE)
     if wants_all_zones(arguments, USAGE):
         return _adopt_all(arguments, environ)
     zone = parse_zone_name(arguments.single_positional("zone", USAGE))
     config = sole_provider_config_for(load_command_config(arguments.flags, environ), zone)
-    marker = with_provider(config, partial(read_zone_marker, config, zone), limit_s=WORK_S_MAX)
+    marker = with_provider(config, partial(read_zone_marker, config, zone), limit_s=TIMEOUT_S)
     if marker is None:
         print(
             f"{zone} has no ownership marker, so there is nothing to adopt: dnslb claims it "
@@ -59,9 +59,9 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
             "adopt."
         )
         return 0
-    from_owner = arguments[FROM_OWNER]
+    from_owner = arguments[FROM_OWNER_FLAG]
     if from_owner in (None, marker.owner_id):
-        is_fenced = with_provider(config, _is_fenced, limit_s=WORK_S_MAX)
+        is_fenced = with_provider(config, _is_fenced, limit_s=TIMEOUT_S)
         risk = (
             "The DNS provider rejects their writes once the zone is adopted"
             if is_fenced
@@ -75,7 +75,7 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
         from_owner = prompt_operator("To adopt the zone, type its current owner id", "--from OWNER")
     if from_owner != marker.owner_id:
         raise DnslbError(f"{from_owner!r} is not the zone's current owner id; nothing was changed")
-    with_provider(config, lambda at, _: adopt_marker(config, zone, marker, at), limit_s=WORK_S_MAX)
+    with_provider(config, lambda at, _: adopt_marker(config, zone, marker, at), limit_s=TIMEOUT_S)
     print(f"{zone} now belongs to owner id {config.owner_id!r}.")
     print(
         "A running dnslb starts updating the zone at its next retry; run 'dnslbctl sync' to retry "
@@ -109,7 +109,7 @@ def _adopt_all(arguments: Arguments, environ: Mapping[str, str] | None) -> int:
         "First stop all instances with that owner id. Otherwise, with some providers, they may "
         "write to each zone once more."
     )
-    reply = arguments[FROM_OWNER]
+    reply = arguments[FROM_OWNER_FLAG]
     if reply is None:
         reply = prompt_operator("Type the owner id whose zones you want to adopt", "--from OWNER")
     if reply not in owners:

@@ -7,7 +7,7 @@ from functools import partial
 
 from dnslb.api.text import plural
 from dnslb.cli.framework.arguments import Arguments, parse_arguments
-from dnslb.cli.framework.help_pages import FENCE_RESET
+from dnslb.cli.framework.help_pages import FENCE_RESET_PAGE
 from dnslb.cli.framework.options import ALL_FLAG, YES_FLAG
 from dnslb.cli.framework.provider_access import (
     load_command_config,
@@ -16,7 +16,7 @@ from dnslb.cli.framework.provider_access import (
     with_provider,
 )
 from dnslb.cli.zones.markers import (
-    WORK_S_MAX,
+    TIMEOUT_S,
     apply_to_zones,
     describe_marker,
     format_zone_list,
@@ -29,7 +29,7 @@ from dnslb.cli.zones.markers import (
 from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.names import to_qualified_name
 
-USAGE = FENCE_RESET.usage
+USAGE = FENCE_RESET_PAGE.usage
 AFTER_RESET_NOTE = (
     "Without a marker, {} claimed by the next instance that writes there, whatever its owner "
     "id. Make sure that only the intended installation is running."
@@ -48,7 +48,7 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
         return _reset_all(arguments, environ)
     zone = parse_zone_name(arguments.single_positional("zone", USAGE))
     config = sole_provider_config_for(load_command_config(arguments.flags, environ), zone)
-    marker = with_provider(config, partial(read_zone_marker, config, zone), limit_s=WORK_S_MAX)
+    marker = with_provider(config, partial(read_zone_marker, config, zone), limit_s=TIMEOUT_S)
     if marker is None:
         print(f"{zone} has no ownership marker: there is nothing to reset.")
         return 0
@@ -60,7 +60,7 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
             raise DnslbError(
                 f"not confirmed: you typed {reply!r} instead of {zone}; nothing was changed"
             )
-    with_provider(config, lambda at, _: remove_marker(config, zone, marker, at), limit_s=WORK_S_MAX)
+    with_provider(config, lambda at, _: remove_marker(config, zone, marker, at), limit_s=TIMEOUT_S)
     print(f"Removed the ownership marker of {zone}.")
     return 0
 

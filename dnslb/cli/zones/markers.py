@@ -35,7 +35,7 @@ def require_fence(config: Config, bundle: ProviderBundle) -> Fence:
     Raises `DnslbError` if the provider uses no ownership markers.
     """
     if bundle.fence is None:
-        switch = config.section.marker_switch if config.section else ""
+        switch = config.section.marker_off_setting if config.section else ""
         setting = f" with {switch}" if switch else ""
         raise DnslbError(
             f"provider {config.provider_text} uses no ownership marker{setting}, so there is "
@@ -119,13 +119,13 @@ class ZoneMarkers:
 
 def read_configured_markers(config: Config) -> ZoneMarkers:
     """Read the markers of all zones that contain a configured name, and print any read errors."""
-    if not config.with_templates:
+    if not config.lbs_and_templates:
         raise DnslbError("no load balancer is configured, so there are no zones to check")
     markers = ZoneMarkers()
     for provider_config in provider_configs(config):
-        if names := [lb.name for lb in provider_config.with_templates]:
+        if names := [lb.name for lb in provider_config.lbs_and_templates]:
             collect = partial(collect_markers, provider_config, names, markers)
-            with_provider(provider_config, collect, limit_s=_limit_s(names))
+            with_provider(provider_config, collect, limit_s=_timeout_s(names))
     for sentence in markers.problems:
         print(sentence)
     return markers
@@ -175,11 +175,11 @@ def apply_to_zones(config: Config, zones: Mapping[str, FencingToken], action: Ma
     total = 0
     for cfg in provider_configs(config):
         if own := {zone: token for zone, token in zones.items() if config.is_served_by(zone, cfg)}:
-            total += with_provider(cfg, partial(apply, own), limit_s=_limit_s(own))
+            total += with_provider(cfg, partial(apply, own), limit_s=_timeout_s(own))
     return total
 
 
-def _limit_s(zones: Collection[str]) -> float:
+def _timeout_s(zones: Collection[str]) -> float:
     return S_MAX + ZONE_S_MAX * len(zones)
 
 
@@ -189,7 +189,7 @@ def format_zone_list(zones: Collection[str]) -> str:
     return ", ".join(shown_zones) + (f" and {plural(overflow, 'more zone')}" if overflow else "")
 
 
-WORK_S_MAX = 60.0
+TIMEOUT_S = 60.0
 
 
 async def read_zone_marker(

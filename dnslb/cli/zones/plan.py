@@ -34,7 +34,7 @@ from dnslb.cli.check.provider_readonly import (
 from dnslb.cli.framework.arguments import parse_arguments
 from dnslb.cli.framework.async_runner import run_async
 from dnslb.cli.framework.help_pages import PLAN
-from dnslb.cli.framework.options import APPLY_FLAG, CHECK, JSON
+from dnslb.cli.framework.options import APPLY_FLAG, CHECK, JSON_FLAG
 from dnslb.cli.framework.provider_access import load_required_config
 from dnslb.cli.zones.plan_apply import (
     apply_advice,
@@ -63,7 +63,7 @@ from dnslb.net.system.path_checks import exists
 
 USAGE = PLAN.usage
 OBSERVE_S_MAX = 300.0
-SETTLE_S_MAX = 30.0
+SETTLE_TIMEOUT_S = 30.0
 STATE_RETRY_S = 5.0
 """How long a failure to read the stored state may last before it is reported."""
 UNHEALTHY_SHOWN_MAX = 20
@@ -96,9 +96,9 @@ def run(
     or if ``--apply`` did not apply the plan. With ``requires_readiness``, so does a name that could
     not fail over. ``shown_names`` maps temporary files to the names that warnings use for them.
     """
-    arguments = parse_arguments(argv, (JSON, CHECK, APPLY_FLAG), USAGE, defer_errors=True)
+    arguments = parse_arguments(argv, (JSON_FLAG, CHECK, APPLY_FLAG), USAGE, defer_errors=True)
     arguments.reject_unknown_flags()
-    as_json, apply_id = arguments[JSON], arguments[APPLY_FLAG]
+    as_json, apply_id = arguments[JSON_FLAG], arguments[APPLY_FLAG]
     if apply_id is not None:
         validate_plan_id(apply_id)
         if as_json or arguments[CHECK]:
@@ -291,11 +291,11 @@ async def _run_dry_instance(config: Config) -> tuple[Status, list[ProviderFindin
             await instance.status.wait_value(
                 lambda status: _is_fully_observed(instance.settings, status)
             )
-            up_after_s = max((lb.policy.up_after_s for lb in config.with_templates), default=0.0)
+            up_after_s = max((lb.policy.up_after_s for lb in config.lbs_and_templates), default=0.0)
             await trio.sleep(up_after_s + _SLACK_S)
             # Wait for the health states to settle, which takes longer on a busy machine and for
             # endpoints that have been flapping.
-            with trio.move_on_after(SETTLE_S_MAX):
+            with trio.move_on_after(SETTLE_TIMEOUT_S):
                 await instance.status.wait_value(is_settled)
             refusals = await _find_write_refusals(instance)
         status = instance.status.value

@@ -31,7 +31,7 @@ from dnslb.model.operator_commands import covering_scopes
 
 APPROVALS_MAX = 100
 """The maximum number of change ids in one approve command."""
-ADVICE_S_MAX = 5.0
+ADVICE_TIMEOUT_S = 5.0
 APPLY_WAIT_S_MAX = 30.0
 POLL_INTERVAL_S = 0.2
 DIFFERENCES_SHOWN_MAX = 20
@@ -105,7 +105,7 @@ async def apply_advice(config: Config, changes: Sequence[NetChange]) -> str | No
     responds.
     """
     socket = _find_socket(config)
-    with trio.move_on_after(ADVICE_S_MAX), suppress(CommandRefused, LocalError):
+    with trio.move_on_after(ADVICE_TIMEOUT_S), suppress(CommandRefused, LocalError):
         status: Status = (await call_control_api(socket, "/status")).value
         _check_leader(status)
         api_changes: list[Change] = (await call_control_api(socket, "/changes")).value

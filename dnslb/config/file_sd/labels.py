@@ -17,7 +17,7 @@ from dnslb.config.syntax.errors import typo_hint
 from dnslb.config.syntax.yaml_nodes import Node, YamlFile
 from dnslb.config.tables.kubernetes_source import NAMESPACE
 from dnslb.errors import InvalidValue
-from dnslb.model.balancers.endpoint_input_parsing import read_address
+from dnslb.model.balancers.endpoint_input_parsing import parse_address
 from dnslb.model.balancers.site_names import to_site
 from dnslb.model.names import to_name
 
@@ -49,7 +49,7 @@ class TargetWarning(NamedTuple):
     """
 
 
-Warn = Callable[[TargetWarning], None]
+WarnCallback = Callable[[TargetWarning], None]
 
 
 class Labels(NamedTuple):
@@ -63,7 +63,7 @@ class Labels(NamedTuple):
 class GroupReader:
     """Reads the groups of one file. Raises `InvalidValue` with the line of an invalid value."""
 
-    def __init__(self, file: YamlFile, warn: Warn) -> None:
+    def __init__(self, file: YamlFile, warn: WarnCallback) -> None:
         self._file = file
         self._warn = warn
 
@@ -94,7 +94,7 @@ class GroupReader:
             raise InvalidValue(f"{self._file.where(address.line)}: {_ONE_ADDRESS_HINT}")
         address, priority, site = (self._scalar(labels, name) for name in _LABELS)
         return Labels(
-            self.value(address, read_address) if address else "",
+            self.value(address, parse_address) if address else "",
             self.value(priority, _read_priority) if priority else 0,
             self._site(site) if site else "",
         )
@@ -161,7 +161,7 @@ class GroupReader:
         try:
             site = to_site(text)
         except InvalidValue:
-            return self._converted_site(node, text)
+            return self._normalize_site(node, text)
         # Warn about a site that YAML reads as a boolean, but only for true and false. YAML 1.1 also
         # reads "no" as a boolean, but as a site it may mean Norway.
         if node.kind == "bool" and site in ("true", "false"):
@@ -172,7 +172,7 @@ class GroupReader:
             )
         return site
 
-    def _converted_site(self, node: Node, text: str) -> str:
+    def _normalize_site(self, node: Node, text: str) -> str:
         letters = unicodedata.normalize("NFKD", text.casefold())
         unaccented_text = "".join(char for char in letters if not unicodedata.combining(char))
         try:

@@ -12,12 +12,12 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator, Mapping, Sequence
 
-from dnslb.config.file_sd.labels import GroupReader, Warn
+from dnslb.config.file_sd.labels import GroupReader, WarnCallback
 from dnslb.config.syntax.errors import Problem, lookalike_hint
 from dnslb.config.syntax.yaml_nodes import FILE_BYTES_MAX, Node, YamlFile, parse_yaml
 from dnslb.config.tables.endpoint_sources import split_host_name
 from dnslb.errors import InvalidValue
-from dnslb.model.balancers.endpoint_input_parsing import read_url
+from dnslb.model.balancers.endpoint_input_parsing import normalize_url
 from dnslb.model.balancers.loadbalancer import ADDRESSES_MAX, ANY_ADDRESS
 from dnslb.model.balancers.merge_discovered_endpoints import ListedTarget, Target
 from dnslb.model.balancers.name_admission import DeclaringObject, with_name_to_resolve
@@ -29,14 +29,14 @@ _EXPECTED = 'expected a list of groups such as {"targets": ["10.1.0.2:80"]}'
 _PROTOCOLS = ("tcp", "http", "https")
 
 
-def read_targets(path: str, warn: Warn = lambda warning: None) -> tuple[ListedTarget, ...]:
+def read_targets(path: str, warn: WarnCallback = lambda warning: None) -> tuple[ListedTarget, ...]:
     """Read a file with at least one target. Raises `InvalidValue`, naming the file."""
     if not (targets := parse_targets(path, _read_text(path), warn)):
         raise InvalidValue(f"{path} lists no targets")
     return targets
 
 
-def read_declarations(path: str, warn: Warn) -> tuple[DeclaringObject, ...]:
+def read_declarations(path: str, warn: WarnCallback) -> tuple[DeclaringObject, ...]:
     """Read what a file declares about each name. Raises `InvalidValue`, naming the file.
 
     An error in a group makes only that group's name invalid. A .json file must be strict JSON,
@@ -77,7 +77,7 @@ def _read_text(path: str) -> str:
 
 
 def parse_targets(
-    file: str, text: str, warn: Warn = lambda warning: None
+    file: str, text: str, warn: WarnCallback = lambda warning: None
 ) -> tuple[ListedTarget, ...]:
     """Parse the text of a targets file. Raises `InvalidValue`, naming the line."""
     document = _parse(file, text)
@@ -138,7 +138,7 @@ def _targets(
 def _read_target(text: str) -> ListedTarget:
     if not text or len(text) > _TARGET_LENGTH_MAX:
         raise InvalidValue("expected a target such as 10.1.0.2:80 or http://10.1.0.2:80/ready")
-    name, url = split_host_name(read_url(text if "://" in text else f"tcp://{text}"))
+    name, url = split_host_name(normalize_url(text if "://" in text else f"tcp://{text}"))
     monitor = Monitor.from_url(url)
     if monitor.protocol not in _PROTOCOLS:
         raise InvalidValue(f"the protocol of a target must be one of {', '.join(_PROTOCOLS)}")

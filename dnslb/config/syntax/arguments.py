@@ -15,7 +15,7 @@ from dnslb.config.syntax.errors import (
     FromFlag,
     ProblemCollector,
     closest_match,
-    describe_found,
+    describe_value,
     lookalike_hint,
 )
 from dnslb.config.syntax.flag_types import Flag
@@ -33,7 +33,7 @@ They have no environment variable, because ``CONFIG`` is too common a name.
 class ParsedArgument(NamedTuple):
     """One parsed command-line argument: a flag with its value, or a positional argument."""
 
-    written: tuple[str, ...]
+    raw_args: tuple[str, ...]
     """The one or two items of argv that this argument was parsed from."""
     name: str = ""
     """The name of the flag, or "" for a positional argument."""
@@ -45,7 +45,7 @@ class ParsedArgument(NamedTuple):
     @property
     def written_name(self) -> str:
         """The flag as it was typed, with its dashes and without its value."""
-        return self.written[0].partition("=")[0]
+        return self.raw_args[0].partition("=")[0]
 
 
 def format_flag(name: str) -> str:
@@ -117,7 +117,7 @@ def read_arguments(
     for argument in scan_arguments(argv, flags):
         name, flag, value = argument.name, argument.flag, argument.value
         if not name:
-            _report_stray_argument(argument.written[0], previous_arg, findings)
+            _report_stray_argument(argument.raw_args[0], previous_arg, findings)
         elif flag is None:
             findings.error(COMMAND_LINE, unknown_flag_error(argument, flags))
         elif value is None:
@@ -154,14 +154,14 @@ def _report_stray_argument(
     If it is "true" or "false" and follows the boolean flag ``prev``, suggest ``--flag=value``.
     """
     is_switch = prev is not None and prev.flag is not None and prev.flag.kind.is_switch
-    if prev and is_switch and "=" not in prev.written[0] and text.lower() in ("true", "false"):
+    if prev and is_switch and "=" not in prev.raw_args[0] and text.lower() in ("true", "false"):
         suggestion = f"--{prev.name}={text.lower()}"
         findings.error(
             f"--{prev.name}", f"a boolean flag takes its value after '='; use {suggestion}"
         )
     else:
         findings.error(
-            COMMAND_LINE, f"expected a flag, {describe_found(text)}{lookalike_hint(text)}"
+            COMMAND_LINE, f"expected a flag, {describe_value(text)}{lookalike_hint(text)}"
         )
 
 

@@ -183,13 +183,13 @@ def _line_number(problem: Problem) -> int:
     return int(match[1]) if match else 0
 
 
-def cannot_read(subject: object, cause: object) -> str:
+def read_error_text(subject: object, cause: object) -> str:
     """Return the error for an unreadable file. ``cause`` is usually the system's error text."""
     reason = str(cause)
     return f"cannot read {subject} ({reason[:1].lower()}{reason[1:]})"
 
 
-def describe_found(value: object) -> str:
+def describe_value(value: object) -> str:
     """Return a short, printable "found ..." phrase that describes an invalid value."""
     match value:
         case bool():

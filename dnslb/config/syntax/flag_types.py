@@ -16,11 +16,11 @@ from typing import Any, Generic, NamedTuple, TypeVar, cast, overload
 from urllib.parse import urlsplit
 
 from dnslb.api.text import join_words
-from dnslb.config.syntax.errors import Origin, ProblemCollector, describe_found
+from dnslb.config.syntax.errors import Origin, ProblemCollector, describe_value
 from dnslb.config.syntax.toml import FromFile
 from dnslb.config.syntax.value_parsing import (
     EXPECTED_DURATION,
-    EXPECTED_SHARE,
+    EXPECTED_PERCENTAGE,
     format_duration,
     is_world_readable,
     parse_duration,
@@ -29,7 +29,7 @@ from dnslb.config.syntax.value_parsing import (
     world_readable_warning,
 )
 from dnslb.errors import InvalidValue
-from dnslb.model.balancers.endpoint_input_parsing import read_address, read_url
+from dnslb.model.balancers.endpoint_input_parsing import normalize_url, parse_address
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.fingerprint import record
 from dnslb.model.names import to_name
@@ -177,7 +177,7 @@ def whole_seconds(low: int, high: int) -> ValueKind[int]:
     return ValueKind("D", expected, parse, (int, str))
 
 
-PERCENTAGE: ValueKind[float] = ValueKind("N%", EXPECTED_SHARE, parse_percentage)
+PERCENTAGE: ValueKind[float] = ValueKind("N%", EXPECTED_PERCENTAGE, parse_percentage)
 
 
 def count_or_percentage(low: int, high: int) -> ValueKind[int | float]:
@@ -187,7 +187,7 @@ def count_or_percentage(low: int, high: int) -> ValueKind[int | float]:
     def parse(text: str) -> int | float:
         return parse_percentage(text) if text.endswith("%") else count_kind.read(text)
 
-    return ValueKind("N|N%", f"{count_kind.expected}, or {EXPECTED_SHARE}", parse, (int, str))
+    return ValueKind("N|N%", f"{count_kind.expected}, or {EXPECTED_PERCENTAGE}", parse, (int, str))
 
 
 def text_matching(pattern: str, expected: str, hint: str, forbidden: str = "") -> ValueKind[str]:
@@ -232,7 +232,7 @@ PATH: ValueKind[Path] = ValueKind("PATH", "a path", _path)
 
 def _ip_address(text: str) -> str:
     try:
-        return read_address(text)
+        return parse_address(text)
     except InvalidValue:
         raise ValueError from None
 
@@ -260,7 +260,7 @@ def _host_header(text: str) -> str:
     return text
 
 
-def _listen_host(text: str) -> str:
+def _parse_listen_host(text: str) -> str:
     if re.fullmatch(r"([\w.-]{0,253}|\[[0-9A-Fa-f:.]{2,45}\]):[0-9]{1,5}", text):
         raise InvalidValue(f"{text!r} includes a port; give only the host, and set port separately")
     return _host(text)
@@ -268,7 +268,7 @@ def _listen_host(text: str) -> str:
 
 HOST_HEADER: ValueKind[str] = ValueKind("HOST", "a host name, or host name:port", _host_header)
 HOST: ValueKind[str] = ValueKind("HOST", "an IP address or a host name", _host)
-LISTEN_HOST: ValueKind[str] = replace(HOST, read=_listen_host)
+LISTEN_HOST: ValueKind[str] = replace(HOST, read=_parse_listen_host)
 
 
 def is_host_name(host: str) -> bool:
@@ -298,7 +298,7 @@ def host_port(default_port: int | None = None) -> ValueKind[Address]:
     return ValueKind("HOST[:PORT]", f"a host or host:port (default port {default_port})", read)
 
 
-def _address_move(text: str) -> tuple[Address, Address]:
+def _parse_address_move(text: str) -> tuple[Address, Address]:
     old_address, equals, new_address = text.partition("=")
     if not equals:
         raise ValueError
@@ -307,7 +307,7 @@ def _address_move(text: str) -> tuple[Address, Address]:
 
 
 ADDRESS_MOVE: ValueKind[tuple[Address, Address]] = ValueKind(
-    "OLD=NEW", "OLD=NEW, each as host:port", _address_move
+    "OLD=NEW", "OLD=NEW, each as host:port", _parse_address_move
 )
 
 
@@ -332,13 +332,13 @@ def _url(text: str) -> str:
 URL: ValueKind[str] = ValueKind("URL", "a URL such as https://HOST:PORT", _url)
 
 
-def _anchor(text: str) -> Monitor:
+def _parse_anchor(text: str) -> Monitor:
     if "://" not in text:
         raise ValueError
-    return Monitor.from_url(read_url(text.strip()))
+    return Monitor.from_url(normalize_url(text.strip()))
 
 
-ANCHOR: ValueKind[Monitor] = ValueKind("URL", "a URL such as tcp://192.0.2.1:53", _anchor)
+ANCHOR: ValueKind[Monitor] = ValueKind("URL", "a URL such as tcp://192.0.2.1:53", _parse_anchor)
 
 
 def split_lb_items(text: str) -> list[str]:
@@ -396,7 +396,7 @@ ZONE_FILES: ValueKind[Any] = _table_of(
 )
 
 
-def _cloudflare_zone(text: str) -> tuple[str, str]:
+def _parse_cloudflare_zone(text: str) -> tuple[str, str]:
     zone, _, zone_id = (part.strip().lower() for part in text.partition("="))
     if len(zone_id) != 32 or zone_id.strip("0123456789abcdef"):
         raise ValueError
@@ -406,11 +406,11 @@ def _cloudflare_zone(text: str) -> tuple[str, str]:
 CLOUDFLARE_ZONES: ValueKind[Any] = _table_of(
     "ZONE=ID,...",
     'zones and their ids of 32 hexadecimal digits, such as { "example.org" = "023e..." }',
-    _cloudflare_zone,
+    _parse_cloudflare_zone,
 )
 
 
-def _route53_zone(text: str) -> tuple[str, str]:
+def _parse_route53_zone(text: str) -> tuple[str, str]:
     zone, _, zone_id = (part.strip() for part in text.partition("="))
     # The AWS CLI prints ids with this prefix.
     zone_id = zone_id.removeprefix("/hostedzone/")
@@ -422,7 +422,7 @@ def _route53_zone(text: str) -> tuple[str, str]:
 ROUTE53_ZONES: ValueKind[Any] = _table_of(
     "ZONE=ID,...",
     'zones and their hosted zone ids, such as { "example.org" = "Z0123456789ABC" }',
-    _route53_zone,
+    _parse_route53_zone,
 )
 VERIFY_OFF = Address("off", 53)
 VERIFY_SERVER: ValueKind[Address] = ValueKind("HOST,...|off", HOST.expected, host_port(53).read)
@@ -447,7 +447,7 @@ class Flag(Generic[T]):
     """The default value. None may also mean required or computed at load time; see
     ``shown_default``.
     """
-    meaning: str
+    help: str
     """The help text."""
     shown_default: str = ""
     """The default as the help describes it, if it is not simply ``default``."""
@@ -461,13 +461,13 @@ class Flag(Generic[T]):
     """
     field_name: str = field(default="", init=False)
     owner: type = field(default=object, init=False)
-    belongs_to: Requirement | None = field(default=None, init=False)
+    requirement: Requirement | None = field(default=None, init=False)
     """The setting that must be present for this one to take effect."""
 
     def __set_name__(self, owner: type, name: str) -> None:
         self.field_name, self.owner = name, owner
         requirement: Requirement | None = getattr(owner, "needs", None)
-        self.belongs_to = requirement if requirement and requirement[0] != self.name else None
+        self.requirement = requirement if requirement and requirement[0] != self.name else None
 
     @overload
     def __get__(self, config: None, owner: type) -> Flag[T]: ...
@@ -485,11 +485,11 @@ class Flag(Generic[T]):
     def is_per_provider(self) -> bool:
         """Whether each provider has its own value of this setting, if there are several."""
         return self.for_provider or (
-            self.belongs_to is not None and self.belongs_to[0] == "provider"
+            self.requirement is not None and self.requirement[0] == "provider"
         )
 
     @property
-    def variable(self) -> str:
+    def env_variable(self) -> str:
         """The name of the environment variable for this flag."""
         return self.name.upper().replace("-", "_")
 
@@ -537,14 +537,14 @@ class ValueReader:
 
     def read(self, raw_values: tuple[object, ...]) -> object:
         if self._kind.split is None:
-            return self._read_one(raw_values[-1])
+            return self._read_item(raw_values[-1])
         items = [item for text in raw_values for item in self._items(text)]
         if len(items) > LIST_LENGTH_MAX:
             self._fail((), f"has more than {LIST_LENGTH_MAX} entries")
             return ()
         has_indexes = isinstance(raw_values[0], list)
         return tuple(
-            self._read_one(item, (i,) if has_indexes else ()) for i, item in enumerate(items)
+            self._read_item(item, (i,) if has_indexes else ()) for i, item in enumerate(items)
         )
 
     def _items(self, raw_value: object) -> list[object]:
@@ -554,14 +554,14 @@ class ValueReader:
             return _flatten_table(raw_value)
         if isinstance(raw_value, str) and self._kind.split is not None:
             return [*self._kind.split(raw_value)] or [""]
-        self._fail((), f"expected a list, {describe_found(raw_value)}")
+        self._fail((), f"expected a list, {describe_value(raw_value)}")
         return []
 
-    def _read_one(self, raw: object, below: tuple[int, ...] = ()) -> object:
+    def _read_item(self, raw: object, below: tuple[int, ...] = ()) -> object:
         detail = (
             "found an invalid value (not shown, because it is a secret)"
             if self._kind.is_secret and raw
-            else describe_found(raw)
+            else describe_value(raw)
         )
         text = self._text(raw)
         if not text:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dnslb.config.syntax.errors import Problem, cannot_read
+from dnslb.config.syntax.errors import Problem, read_error_text
 from dnslb.net.system.file_io_timeouts import decode_text, read_file
 
 
@@ -12,7 +12,7 @@ def read_text_file(path: str, name: str, bytes_max: int) -> str | Problem:
         content = read_file(path, bytes_max)
     except (OSError, ValueError) as error:
         reason = (error.strerror or error) if isinstance(error, OSError) else "invalid file name"
-        return Problem(name, cannot_read(name, reason), is_self_contained=True)
+        return Problem(name, read_error_text(name, reason), is_self_contained=True)
     if len(content) > bytes_max:
         return Problem(name, f"is larger than {bytes_max // 1024 // 1024} MiB")
     try:

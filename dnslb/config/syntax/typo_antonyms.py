@@ -26,7 +26,7 @@ _ANTONYM_PAIRS = (
 
 They match as prefixes, so ``up`` also covers ``upload`` and ``upstream``.
 """
-_NEGATIONS = ("no", "non", "not", "un", "in")
+_NEGATION_PREFIXES = ("no", "non", "not", "un", "in")
 
 
 def are_opposites(name_a: str, name_b: str) -> bool:
@@ -36,7 +36,7 @@ def are_opposites(name_a: str, name_b: str) -> bool:
 
 
 def _contradicts(words: set[str], other_words: set[str]) -> bool:
-    negations = {prefix + word for prefix in _NEGATIONS for word in ("", *other_words)}
+    negations = {prefix + word for prefix in _NEGATION_PREFIXES for word in ("", *other_words)}
     return bool(words & negations) or any(
         word.startswith(term) and other_word.startswith(opposite)
         for term, opposite in _ANTONYM_PAIRS

@@ -9,31 +9,31 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import NoReturn
 
-from dnslb.config.syntax.errors import cannot_read
+from dnslb.config.syntax.errors import read_error_text
 from dnslb.errors import InvalidValue
 from dnslb.net.system.file_io_timeouts import call_with_timeout, decode_text, read_file
 
 EXPECTED_DURATION = "a duration such as 30 (seconds), 250ms, 1.5s or 1h30m"
-EXPECTED_SHARE = 'a percentage from 0% to 100%, such as "50%"'
+EXPECTED_PERCENTAGE = 'a percentage from 0% to 100%, such as "50%"'
 
-_UNITS = {"h": 3600.0, "m": 60.0, "s": 1.0, "ms": 0.001}
-_NUMBER = r"[0-9]{1,12}(?:\.[0-9]{1,9})?"
-_BARE_NUMBER = re.compile(_NUMBER)
-_DURATION_PART = re.compile(rf"({_NUMBER})(ms|h|m|s)")
-_DURATION = re.compile(rf"(?:{_NUMBER}(?:ms|h|m|s)){{1,8}}")
-_DAYS = re.compile(r"([0-9]{1,6})d")
-_PERCENTAGE = re.compile(rf"({_NUMBER})%")
+_UNIT_SECONDS = {"h": 3600.0, "m": 60.0, "s": 1.0, "ms": 0.001}
+_NUMBER_PATTERN = r"[0-9]{1,12}(?:\.[0-9]{1,9})?"
+_BARE_NUMBER = re.compile(_NUMBER_PATTERN)
+_DURATION_PART = re.compile(rf"({_NUMBER_PATTERN})(ms|h|m|s)")
+_DURATION = re.compile(rf"(?:{_NUMBER_PATTERN}(?:ms|h|m|s)){{1,8}}")
+_DAYS_PATTERN = re.compile(r"([0-9]{1,6})d")
+_PERCENTAGE = re.compile(rf"({_NUMBER_PATTERN})%")
 
 
 def parse_duration(text: str) -> float:
     """Parse a Go-style duration such as ``1h30m``, or a bare number of seconds, into seconds."""
     if _BARE_NUMBER.fullmatch(text):
         return float(text)
-    if days := _DAYS.fullmatch(text):
+    if days := _DAYS_PATTERN.fullmatch(text):
         raise InvalidValue(f"days are not supported here; write {text!r} as {int(days[1]) * 24}h")
     if not _DURATION.fullmatch(text):
         raise InvalidValue(f"expected {EXPECTED_DURATION}")
-    return sum(float(number) * _UNITS[unit] for number, unit in _DURATION_PART.findall(text))
+    return sum(float(number) * _UNIT_SECONDS[unit] for number, unit in _DURATION_PART.findall(text))
 
 
 def format_duration(seconds: float) -> str:
@@ -56,13 +56,13 @@ def parse_percentage(text: str) -> float:
     match = _PERCENTAGE.fullmatch(text)
     share = float(match[1]) / 100 if match else -1.0
     if not 0 <= share <= 1:
-        raise InvalidValue(f"expected {EXPECTED_SHARE}")
+        raise InvalidValue(f"expected {EXPECTED_PERCENTAGE}")
     return share
 
 
 SECRET_BYTES_MAX = 65_536
 REDACTED_TEXT = "***"
-_VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,127}")
+_ENV_NAME_PATTERN = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,127}")
 
 
 class Secret:
@@ -80,21 +80,21 @@ class Secret:
     def reveal(self) -> str:
         return self.__text
 
-    def read_again(self) -> Secret:
+    def reread(self) -> Secret:
         """Return a new secret with the current content of its file. This call blocks.
 
         Returns this object if the secret has no file or the file cannot be read.
         """
         if self.file is not None:
             with contextlib.suppress(InvalidValue):
-                return Secret(_from_file(str(self.file)), self.file)
+                return Secret(_read_file_secret(str(self.file)), self.file)
         return self
 
     def refresh_in_place(self) -> bool:
         """Reread the secret's file and update this object in place; return whether the value
         changed.
         """
-        old_text, self.__text = self.__text, self.read_again().reveal()
+        old_text, self.__text = self.__text, self.reread().reveal()
         return self.__text != old_text
 
     def fingerprint(self) -> str:
@@ -126,18 +126,18 @@ def read_secret(text: str, environ: Mapping[str, str]) -> Secret:
     Trailing newlines, as added by `echo` and editors, are removed. Raises `InvalidValue` with a
     message that names the variable or file but never its content.
     """
-    text = _trimmed(text)
+    text = _trim_secret(text)
     scheme, colon, reference = text.partition(":")
     if colon and scheme == "env":
-        return Secret(_from_variable(reference, environ))
+        return Secret(_read_env_secret(reference, environ))
     if colon and scheme == "file":
-        return Secret(_from_file(reference), Path(reference))
+        return Secret(_read_file_secret(reference), Path(reference))
     if not text:
         raise InvalidValue("expected a string, env:NAME or file:PATH, found only a line break")
     return Secret(text)
 
 
-def _trimmed(text: str) -> str:
+def _trim_secret(text: str) -> str:
     """Strip a leading byte-order mark, and trailing newlines and blank lines.
 
     Spaces at the end of the last line are kept, because they may be part of a password.
@@ -147,11 +147,11 @@ def _trimmed(text: str) -> str:
     return text[:end] + text[end:].partition("\n")[0].rstrip("\r")
 
 
-def _from_variable(name: str, environ: Mapping[str, str]) -> str:
+def _read_env_secret(name: str, environ: Mapping[str, str]) -> str:
     # Do not quote an invalid name: it may be the secret itself, written after env: by accident.
-    if not _VARIABLE.fullmatch(name):
+    if not _ENV_NAME_PATTERN.fullmatch(name):
         raise InvalidValue("expected the name of an environment variable after env:")
-    if not (value := _trimmed(environ.get(name, ""))):
+    if not (value := _trim_secret(environ.get(name, ""))):
         raise InvalidValue(f"environment variable {name} is unset or empty")
     return value
 
@@ -162,15 +162,15 @@ def read_named_file(path: str | Path, bytes_max: int, description: str) -> bytes
         return read_file(path, bytes_max)
     except (OSError, ValueError) as error:
         reason = (error.strerror if isinstance(error, OSError) else None) or "invalid file name"
-        raise InvalidValue(cannot_read(description, reason)) from None
+        raise InvalidValue(read_error_text(description, reason)) from None
 
 
-def _from_file(path: str) -> str:
+def _read_file_secret(path: str) -> str:
     content = read_named_file(path, SECRET_BYTES_MAX, f"the secret file {path!r}")
     if len(content) > SECRET_BYTES_MAX:
         raise InvalidValue(f"secret file {path!r} is larger than {SECRET_BYTES_MAX} bytes")
     try:
-        text = _trimmed(decode_text(content))
+        text = _trim_secret(decode_text(content))
     except UnicodeDecodeError:
         # Drop the original exception, which contains the secret bytes.
         raise InvalidValue(f"secret file {path!r} is not valid UTF-8") from None

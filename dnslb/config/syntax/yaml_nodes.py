@@ -104,7 +104,7 @@ def parse_yaml(name: str, text: str) -> YamlFile | Problem:
         line = len(_LINE_BREAK.findall(text[:position])) + 1
         return Problem(f"{name}:{line}", "invalid YAML: unprintable character")
     lines = tuple(_LINE_BREAK.split(text))
-    return YamlFile(name, lines, root, tuple(_comments(lines, builder.spans)))
+    return YamlFile(name, lines, root, tuple(_comments(lines, builder.scalar_spans)))
 
 
 @dataclass(slots=True)
@@ -112,7 +112,7 @@ class _NodeBuilder:
     """Builds `Node` trees from PyYAML's event stream, without constructing Python objects."""
 
     loader: yaml.SafeLoader
-    spans: dict[int, list[tuple[int, int]]] = field(default_factory=dict)
+    scalar_spans: dict[int, list[tuple[int, int]]] = field(default_factory=dict)
     """For each line, the column ranges that are inside a scalar."""
     anchors: dict[str, Node] = field(default_factory=dict)
     node_count: int = 0
@@ -138,7 +138,7 @@ class _NodeBuilder:
             )
         match event:
             case yaml.AliasEvent():
-                node = self._alias(event.anchor, line)
+                node = self._resolve_alias(event.anchor, line)
             case yaml.ScalarEvent():
                 node = self._read_scalar(event, line)
             case yaml.SequenceStartEvent():
@@ -152,7 +152,7 @@ class _NodeBuilder:
             self.anchors[event.anchor] = node
         return node
 
-    def _alias(self, anchor: str, line: int) -> Node:
+    def _resolve_alias(self, anchor: str, line: int) -> Node:
         if (node := self.anchors.get(anchor)) is None:
             raise _YamlError(line, "an alias refers to an undefined anchor")
         return replace(node, line=line, end_line=line)
@@ -163,7 +163,7 @@ class _NodeBuilder:
         for line_number in range(line, end_line + 1):
             start = event.start_mark.column if line_number == line else 0
             stop = event.end_mark.column if line_number > event.end_mark.line else FILE_BYTES_MAX
-            self.spans.setdefault(line_number, []).append((start, stop))
+            self.scalar_spans.setdefault(line_number, []).append((start, stop))
         tag = event.tag
         if tag in (None, "!"):
             tag = self.loader.resolve(yaml.ScalarNode, event.value, event.implicit)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Iterator, Mapping
 from dataclasses import replace
 
-from dnslb.config.syntax.errors import describe_found
+from dnslb.config.syntax.errors import describe_value
 from dnslb.config.tables.kubernetes_source import K8S
 from dnslb.config.tables.table_keys import LB_KEYS, Cname
 from dnslb.errors import InvalidValue
@@ -58,7 +58,7 @@ def read_endpoint(
     if isinstance(item, str) and "://" not in item:
         raise InvalidValue(
             'with record = "CNAME", an endpoint is a URL with a host name, such as '
-            f'"https://a.cdn.example/"; {describe_found(item)}'
+            f'"https://a.cdn.example/"; {describe_value(item)}'
         )
     if isinstance(item, dict):
         if "address" in item:
@@ -68,7 +68,7 @@ def read_endpoint(
         item = dict(item)
         if (value := item.pop(TARGET, None)) is not None:
             if not isinstance(value, str):
-                raise InvalidValue(f"expected target to be a host name, {describe_found(value)}")
+                raise InvalidValue(f"expected target to be a host name, {describe_value(value)}")
             target = to_target(value)
             if isinstance(url := item.get("monitor"), str) and url.startswith("exec:///"):
                 item["monitor"] = url.replace("//", f"//{target}", 1)

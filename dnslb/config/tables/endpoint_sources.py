@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from dnslb.config.syntax.errors import describe_found
+from dnslb.config.syntax.errors import describe_value
 from dnslb.config.tables.kubernetes_source import K8S, read_url
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource
@@ -30,7 +30,7 @@ EXPECTED_NAME_SOURCE = (
 )
 _URL = re.compile(r"(\w+://)([^/:@\[\]]+)([:/].*)", re.DOTALL)
 _PING_URL = re.compile(r"(ping://)([^/:@\[\]]+)()")
-_NUMBER = re.compile(r"[0-9]+|0x[0-9a-f]*|.", re.IGNORECASE)
+_NUMERIC_LABEL = re.compile(r"[0-9]+|0x[0-9a-f]*|.", re.IGNORECASE)
 
 
 def split_host_name(url: str) -> tuple[str, str]:
@@ -43,7 +43,7 @@ def split_host_name(url: str) -> tuple[str, str]:
     # a host name. Exec checks are exempt, because their arguments may contain @.
     is_login = "@" in url and not url.startswith(f"{EXEC}:")
     match = None if is_login else _URL.fullmatch(url) or _PING_URL.fullmatch(url)
-    if match is None or _NUMBER.fullmatch(match[2].removesuffix(".").rpartition(".")[2]):
+    if match is None or _NUMERIC_LABEL.fullmatch(match[2].removesuffix(".").rpartition(".")[2]):
         return "", url
     return _to_host(match[2]), f"{match[1]}{ANY_ADDRESS}{match[3]}"
 
@@ -71,7 +71,7 @@ def read_sources(
         raise InvalidValue(f"expected {expected}, found an empty list")
     for text in texts if declares else ():
         if not (isinstance(text, str) and text.startswith((K8S, "/"))):
-            raise InvalidValue(f"expected {expected}, {describe_found(text)}")
+            raise InvalidValue(f"expected {expected}, {describe_value(text)}")
     if len(texts) > SOURCES_MAX:
         raise InvalidValue(f"expected at most {SOURCES_MAX} discovery sources, found {len(texts)}")
     sources = tuple(_read_source(text, plain, http, options, declares=declares) for text in texts)
@@ -108,7 +108,7 @@ def _read_source(
                 raise InvalidValue("srv:// needs a name, such as srv://_http._tcp.web.example.org")
             name = _to_host(name)
             return EndpointSource(SRV + name, (pattern(_protocol_of(name, slash), slash + path),))
-    raise InvalidValue(f"expected {EXPECTED_SOURCE}, {describe_found(text)}")
+    raise InvalidValue(f"expected {EXPECTED_SOURCE}, {describe_value(text)}")
 
 
 def _protocol_of(name: str, slash: str) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dnslb.config.syntax.errors import ProblemCollector, describe_found
+from dnslb.config.syntax.errors import ProblemCollector, describe_value
 from dnslb.config.syntax.toml import FromFile
 from dnslb.config.tables.table_keys import GUARD_KEYS, read_keys
 from dnslb.model.state.decision_settings import GuardSettings
@@ -14,7 +14,7 @@ def read_guard(table: object, origin: FromFile, findings: ProblemCollector) -> G
     An invalid value is recorded as an error and keeps its default.
     """
     if not isinstance(table, dict):
-        findings.error(origin.where(), f"expected a table [guard], {describe_found(table)}")
+        findings.error(origin.where(), f"expected a table [guard], {describe_value(table)}")
         return GuardSettings()
     message = "unknown [guard] key"
     return GuardSettings(**read_keys(table, GUARD_KEYS, origin, {}, findings, unknown_text=message))

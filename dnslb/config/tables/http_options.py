@@ -21,7 +21,7 @@ from dnslb.config.syntax.value_parsing import (
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.checks.http_options import SourcedValue
-from dnslb.net.pem_diagnosis import find_damage
+from dnslb.net.pem_diagnosis import describe_broken_block
 
 CA_BYTES_MAX = 256 * 1024
 _SECRET_HEADERS = frozenset({"authorization", "proxy-authorization", "cookie"})
@@ -155,5 +155,5 @@ def read_ca(path: Path) -> tuple[SourcedValue, str | None]:
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=pem)
     except ssl.SSLError as error:
         raise InvalidValue(f"{str(path)!r} contains a corrupt certificate") from error
-    damage = find_damage(content, one_line_is_enough=True)
+    damage = describe_broken_block(content, one_line_is_enough=True)
     return SourcedValue(str(path), pem), damage and f"{str(path)!r}, {damage}, and is ignored"

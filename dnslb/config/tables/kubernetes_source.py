@@ -35,11 +35,11 @@ _PARAMETERS = (
     "selector",
     "publish",
 )
-_FORMS = (
+_URL_FORMS = (
     "expected k8s://nodes or k8s://NAMESPACE/RESOURCE/NAME, where RESOURCE is services, ingresses "
     "or gateways"
 )
-_DECLARING_FORMS = (
+_NAME_SOURCE_FORMS = (
     "expected k8s://NAMESPACE/ingresses or k8s://NAMESPACE/httproutes, with * for all namespaces"
 )
 _CHECK_EXAMPLES = "check=tcp:80, check=http:80/ready or check=https:443/healthz"
@@ -110,11 +110,11 @@ class SourceCheck(NamedTuple):
 
 def read_url(url: str, *, declares: bool = False) -> tuple[KubernetesSource, SourceCheck]:
     """Parse a configured URL; ``declares`` requires a source of names. Raises `InvalidValue`."""
-    source = read_place(url, _DECLARING_FORMS if declares else _FORMS)
+    source = parse_url(url, _NAME_SOURCE_FORMS if declares else _URL_FORMS)
     if source.declares_names != declares:
         discover_hint = '; to discover names, list it in a table [discover."DOMAIN"]'
         raise InvalidValue(
-            f"invalid k8s:// URL: {_DECLARING_FORMS if declares else _FORMS + discover_hint}"
+            f"invalid k8s:// URL: {_NAME_SOURCE_FORMS if declares else _URL_FORMS + discover_hint}"
         )
     parameters = _read_parameters(url)
     if (check := parameters.get("check")) is None:
@@ -130,7 +130,7 @@ def read_url(url: str, *, declares: bool = False) -> tuple[KubernetesSource, Sou
     return source, _read_check(check)._replace(priority=int(priority))
 
 
-def read_place(url: str, forms: str = _FORMS) -> KubernetesSource:
+def parse_url(url: str, forms: str = _URL_FORMS) -> KubernetesSource:
     """Parse a ``k8s://`` URL, ignoring its health check. Raises `InvalidValue`."""
     source = _read_path(url.removeprefix(K8S).partition("?")[0], forms)
     parameters = _read_parameters(url)

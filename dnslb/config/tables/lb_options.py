@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from operator import le
 from typing import Any, NamedTuple, TypeVar, cast
 
-from dnslb.config.syntax.errors import Origin, ProblemCollector, describe_found
+from dnslb.config.syntax.errors import Origin, ProblemCollector, describe_value
 from dnslb.config.syntax.flag_types import SECRET, Flag, ValueReader
 from dnslb.config.syntax.toml import FromFile
 from dnslb.config.syntax.value_parsing import read_secret, world_readable_warning
@@ -55,7 +55,7 @@ class MonitorOptions(NamedTuple):
     their load balancers set different options for other check types.
     """
 
-    plain: Mapping[str, Any]
+    common: Mapping[str, Any]
     http: Mapping[str, Any]
     command: Mapping[str, Any]
     tcp: Mapping[str, Any]
@@ -68,8 +68,8 @@ class MonitorOptions(NamedTuple):
         return self.for_url("", "redis") if "role" in self.redis and not has_script else self.tcp
 
     def for_url(self, url: str, service: Service | None) -> Mapping[str, Any]:
-        tcp_options = {**self.plain, "proxy_protocol": self.tcp.get("proxy_protocol", "")}
-        if service == "smtp" and "timeout_s" not in self.plain:
+        tcp_options = {**self.common, "proxy_protocol": self.tcp.get("proxy_protocol", "")}
+        if service == "smtp" and "timeout_s" not in self.common:
             tcp_options["greeting_s"] = SMTP_GREETING_S
         if service is not None:
             return {**tcp_options, **(self.redis if service == "redis" else {}), "service": service}
@@ -85,7 +85,7 @@ class MonitorOptions(NamedTuple):
             return {**self.tcp, "http": tls}
         if url.startswith("http"):
             return self.http
-        return self.command if url.startswith(f"{EXEC}:") else self.plain
+        return self.command if url.startswith(f"{EXEC}:") else self.common
 
 
 class _RedisLogin:
@@ -182,7 +182,7 @@ class OptionReader:
         certificate = self._certificates[crt, key]
         request = HttpOptions(**options.fields(RequestKeys), client_certificate=certificate)
         return MonitorOptions(
-            plain=options.fields(CheckKeys),
+            common=options.fields(CheckKeys),
             http={**options.fields(CheckKeys, HttpCheckKeys, ProxyKeys), "http": request},
             command=options.fields(CheckKeys, CommandKeys),
             tcp=options.fields(CheckKeys, TcpKeys, ProxyKeys),
@@ -212,7 +212,7 @@ class OptionReader:
     def _resolve(self, flag: Flag[Any], value: Any, raw_value: object, origin: Origin) -> object:
         """Validate a parsed value, and read the files and variables that it names."""
         if flag is HttpCheckKeys.expect and not _are_ranges(value):
-            raise InvalidValue(f"expected {_RANGES_HINT}, {describe_found(raw_value)}")
+            raise InvalidValue(f"expected {_RANGES_HINT}, {describe_value(raw_value)}")
         if flag is RequestKeys.headers:
             value = read_headers(value, self.environ)
             for path in world_readable_files(value):

@@ -19,7 +19,7 @@ from dnslb.config.syntax.errors import (
     Origin,
     Problem,
     ProblemCollector,
-    describe_found,
+    describe_value,
     format_key_path,
     typo_hint,
 )
@@ -48,14 +48,14 @@ from dnslb.model.balancers.auto_checks import (
     template_endpoint,
 )
 from dnslb.model.balancers.discovered_names import table_key
-from dnslb.model.balancers.endpoint_input_parsing import read_address, read_url
+from dnslb.model.balancers.endpoint_input_parsing import normalize_url, parse_address
 from dnslb.model.balancers.loadbalancer import RECORD_KINDS, Endpoint, EndpointSource, LoadBalancer
 from dnslb.model.balancers.site_names import to_site
 from dnslb.model.checks.exec_check import EXEC
 from dnslb.model.checks.monitor import PROTOCOLS, Monitor
 from dnslb.model.checks.service_protocols import SERVICES, service_of_url
 from dnslb.model.cname import CNAME
-from dnslb.model.names import MARKER_LABEL, of_closest_zone, plain_name, qualify_name, to_name
+from dnslb.model.names import MARKER_LABEL, lookup_by_zone, plain_name, qualify_name, to_name
 from dnslb.net.system.programs import why_not_executable
 
 ENDPOINTS_MAX = 20_000
@@ -111,7 +111,7 @@ class LoadBalancerReader:
     def add_table(self, table: object, origin: FromFile) -> None:
         """Add the load balancers from the ``[lb]`` table of a file."""
         if not isinstance(table, dict):
-            self.findings.error(origin.where(), f"expected a table [lb], {describe_found(table)}")
+            self.findings.error(origin.where(), f"expected a table [lb], {describe_value(table)}")
             return
         # Count first, because parsing up to the limit takes seconds. This is a lower bound: an
         # endpoint counts once for each of its providers.
@@ -132,7 +132,7 @@ class LoadBalancerReader:
                 self._add(key, {"endpoints": _split_endpoints(value)}, key_origin, key_origin)
             else:
                 expected = f"a list of endpoints or a table [{format_key_path(('lb', key))}]"
-                message = f"expected {expected}, {describe_found(value)}"
+                message = f"expected {expected}, {describe_value(value)}"
                 if key in KEYS:
                     message = f"not valid directly under [lb]{unknown_key_hint(key, ())}"
                 errors_before = self.findings.count
@@ -147,7 +147,7 @@ class LoadBalancerReader:
             name, equals, urls = text.partition("=")
             if not equals or not urls:
                 example = "NAME=URL,..., such as www.example.org=http://192.0.2.1:80"
-                self.findings.error(origin.where(), f"expected {example}, {describe_found(text)}")
+                self.findings.error(origin.where(), f"expected {example}, {describe_value(text)}")
                 continue
             lb_origin = FromText(origin, format_key_path((name,)))
             table: dict[str, object] = {"endpoints": _split_endpoints(urls)}
@@ -179,7 +179,7 @@ class LoadBalancerReader:
             name = self._register_name(key, origin)
         if isinstance(record := table.get("record"), str) and record.upper() == CNAME:
             table = {**table, "record": CNAME}
-        providers = of_closest_zone(name, self.providers) or ("",)
+        providers = lookup_by_zone(name, self.providers) or ("",)
         for at, sentence in split_horizon.find_errors(table, providers):
             parent = list_origin if isinstance(at, int) else origin
             self.findings.error(parent.where(self._sources_key if at == FROM else at), sentence)
@@ -237,7 +237,7 @@ class LoadBalancerReader:
                 if name and findings.added_count == errors_before:
                     self._accept(self._build(name, endpoints, options), table, origin, list_origin)
         elif items is not None:
-            detail = describe_found(items) if items else "found none"
+            detail = describe_value(items) if items else "found none"
             findings.error(list_origin.where(), f"expected a list of endpoints, {detail}")
         elif not self.declares:  # The missing key of a [discover] table has been reported.
             findings.error(origin.where(), f"has no endpoints; set endpoints or {FROM}")
@@ -374,7 +374,7 @@ def _endpoint(item: object, options: MonitorOptions, site: str) -> Endpoint | En
         name, monitor = _monitor(item, options)
         return _endpoint_or_source(name, Endpoint(monitor, monitor.host, site=site))
     if not isinstance(item, dict):
-        raise InvalidValue(f"expected {EXPECTED_ENDPOINT}, {describe_found(item)}")
+        raise InvalidValue(f"expected {EXPECTED_ENDPOINT}, {describe_value(item)}")
     for key in item:
         if key not in ENDPOINT_KEYS:
             hint = unknown_key_hint(key, ENDPOINT_KEYS)
@@ -385,19 +385,19 @@ def _endpoint(item: object, options: MonitorOptions, site: str) -> Endpoint | En
         raise InvalidValue('target requires record = "CNAME" in the load balancer\'s table')
     url, priority = item.get("monitor"), item.get("priority", 0)
     if not isinstance(url, str):
-        detail = "found none" if url is None else describe_found(url)
+        detail = "found none" if url is None else describe_value(url)
         raise InvalidValue(f'expected monitor = "protocol://address:port", {detail}')
     if type(priority) is not int or priority.bit_length() > 64:
         raise InvalidValue(
-            f"expected priority to be a whole number from 0 to 1000, {describe_found(priority)}"
+            f"expected priority to be a whole number from 0 to 1000, {describe_value(priority)}"
         )
     if url.startswith("exec:///") and isinstance(item.get("address"), str):
-        host = read_address(item["address"][:URL_LENGTH_MAX])
+        host = parse_address(item["address"][:URL_LENGTH_MAX])
         url = url.replace("//", f"//[{host}]" if ":" in host else f"//{host}", 1)
     name, monitor = _monitor(url, options)
     address = _get_string(item, "address", monitor.host, "an IP address")
     if address != monitor.host:
-        address = read_address(address[:URL_LENGTH_MAX])
+        address = parse_address(address[:URL_LENGTH_MAX])
     if "site" in item:
         site = to_site(_get_string(item, "site", "", SITE.expected))
     return _endpoint_or_source(name, Endpoint(monitor, address, priority, site))
@@ -457,7 +457,7 @@ def _reject_bare_address(item: str) -> None:
 def _get_string(item: Mapping[str, object], key: str, default: str, expected: str) -> str:
     """Return the string at ``key`` of an endpoint's table, or raise `InvalidValue`."""
     if not isinstance(value := item.get(key, default), str):
-        raise InvalidValue(f"expected {key} to be {expected}, {describe_found(value)}")
+        raise InvalidValue(f"expected {key} to be {expected}, {describe_value(value)}")
     return value
 
 
@@ -470,7 +470,7 @@ def _bare_address(item: object) -> str | None:
     text = item.get("address") if isinstance(item, dict) and "monitor" not in item else item
     if isinstance(text, str) and "://" not in text and len(text) <= URL_LENGTH_MAX:
         with contextlib.suppress(InvalidValue):
-            return read_address(text)
+            return parse_address(text)
     return None
 
 
@@ -493,7 +493,7 @@ def _monitor(url: str, options: MonitorOptions) -> tuple[str, Monitor]:
     if len(url) > URL_LENGTH_MAX:
         raise InvalidValue(f"an endpoint URL must not exceed {URL_LENGTH_MAX} characters")
     service = service_of_url(url)
-    name, url = split_host_name(read_url(url))
+    name, url = split_host_name(normalize_url(url))
     _check_protocol(url)
     return name, Monitor.from_url(url, may_run=True, **options.for_url(url, service))
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from dnslb.config.syntax.errors import describe_found, format_key_path
+from dnslb.config.syntax.errors import describe_value, format_key_path
 from dnslb.config.syntax.toml import FromFile
 from dnslb.config.tables.http_options import secrets_in_headers
 from dnslb.config.tables.loadbalancers import LoadBalancerReader
@@ -17,14 +17,14 @@ from dnslb.config.tables.table_keys import (
 )
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.discovered_names import NameTable
-from dnslb.model.names import is_within, of_closest_zone, to_name
+from dnslb.model.names import is_within, lookup_by_zone, to_name
 
 TABLES_MAX = 100
 _SHARED_CREDENTIALS = (
     "its credentials reach every team, because the checks present them to any address and path "
     "that a team declares; use only credentials that all teams may have"
 )
-_EXAMPLE = '[discover."apps.example.org"]'
+_EXAMPLE_TABLE = '[discover."apps.example.org"]'
 
 
 def read_name_tables(
@@ -33,7 +33,7 @@ def read_name_tables(
     """Parse the value of ``discover``, with a ``reader`` that has no other load balancers."""
     findings = reader.findings
     if not isinstance(tables, dict):
-        findings.error(origin.where(), f"expected a table such as {_EXAMPLE}")
+        findings.error(origin.where(), f"expected a table such as {_EXAMPLE_TABLE}")
         return ()
     if len(tables) > TABLES_MAX:
         findings.error(origin.where(), f"expected at most {TABLES_MAX} tables, found {len(tables)}")
@@ -47,7 +47,7 @@ def read_name_tables(
 
 def _read_table(key: str, table: object, origin: FromFile, reader: LoadBalancerReader) -> NameTable:
     if not isinstance(table, dict):
-        raise InvalidValue(f"expected a table such as {_EXAMPLE}, {describe_found(table)}")
+        raise InvalidValue(f"expected a table such as {_EXAMPLE_TABLE}, {describe_value(table)}")
     if full_domain := _unquoted_domain(key, table):
         raise InvalidValue(f"a domain must be quoted: write [discover.{json.dumps(full_domain)}]")
     if (domain := to_name(key)).startswith("*"):
@@ -57,7 +57,7 @@ def _read_table(key: str, table: object, origin: FromFile, reader: LoadBalancerR
     for invalid_key in table.keys() & {"endpoints", FROM}:
         text = f"is not valid here; list other servers in a targets file, in {DECLARED_FROM}"
         findings.error(origin.where(invalid_key), text)
-    providers = of_closest_zone(domain, reader.providers)
+    providers = lookup_by_zone(domain, reader.providers)
     for zone, zone_providers in reader.providers.items():
         if is_within(zone, domain) and zone_providers != providers:
             findings.error(origin.where(), f"contains {zone}, which another provider manages")

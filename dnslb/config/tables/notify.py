@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from urllib.parse import urlsplit
 
-from dnslb.config.syntax.errors import ProblemCollector, describe_found
+from dnslb.config.syntax.errors import ProblemCollector, describe_value
 from dnslb.config.syntax.flag_types import URL
 from dnslb.config.syntax.toml import FromFile
 from dnslb.config.syntax.value_parsing import Secret, world_readable_warning
@@ -108,7 +108,7 @@ def read_notify(
 ) -> NotifyConfig | None:
     """Parse the ``[notify]`` table, or record an error and return None."""
     if not isinstance(table, dict):
-        findings.error(origin.where(), f"expected a table [notify], {describe_found(table)}")
+        findings.error(origin.where(), f"expected a table [notify], {describe_value(table)}")
         return None
     settings = read_keys(table, NOTIFY_KEYS, origin, environ, findings)
     header_flag = NotifyKeys.webhook_headers

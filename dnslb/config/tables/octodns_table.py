@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Literal
 
-from dnslb.config.syntax.errors import ProblemCollector, describe_found
+from dnslb.config.syntax.errors import ProblemCollector, describe_value
 from dnslb.config.syntax.toml import FromFile
 from dnslb.config.syntax.value_parsing import (
     Secret,
@@ -21,7 +21,7 @@ from dnslb.config.tables.table_keys import OCTODNS_KEYS, read_keys
 from dnslb.errors import InvalidValue
 
 DEPTH_MAX = 8
-OWN_PREFIX = "dnslb-"
+DNSLB_KEY_PREFIX = "dnslb-"
 WriteMode = Literal["rrset", "gap", "zone"]
 # octoDNS's own syntax for environment variables, which its provider classes do not expand.
 _OCTODNS_ENV = re.compile(r"env/([A-Za-z_]\w*)(/.*)?")
@@ -53,9 +53,9 @@ def read_octodns(
     secrets. Invalid values are recorded as errors and omitted.
     """
     if not isinstance(table, dict):
-        findings.error(origin.where(), f"expected a table [octodns], {describe_found(table)}")
+        findings.error(origin.where(), f"expected a table [octodns], {describe_value(table)}")
         return OctodnsTable()
-    dnslb_keys = {key: value for key, value in table.items() if key.startswith(OWN_PREFIX)}
+    dnslb_keys = {key: value for key, value in table.items() if key.startswith(DNSLB_KEY_PREFIX)}
     settings = {
         key: _ArgumentConverter(origin, environ, findings).convert(value, (key,))
         for key, value in table.items()

@@ -557,7 +557,7 @@ def flags_by_key(*tables: type) -> dict[str, Flag[Any]]:
     return {flag.key: flag for table in tables for flag in flags_of(table)}
 
 
-_LB_GROUPS = (
+_LB_KEY_GROUPS = (
     CheckKeys,
     AutoCheckKeys,
     HttpCheckKeys,
@@ -570,7 +570,7 @@ _LB_GROUPS = (
     PolicyKeys,
     EndpointKeys,
 )
-LB_KEYS = cast("dict[str, LbKey[Any]]", flags_by_key(*_LB_GROUPS))
+LB_KEYS = cast("dict[str, LbKey[Any]]", flags_by_key(*_LB_KEY_GROUPS))
 FROM = "endpoints-from"
 KEYS = ("endpoints", FROM, *LB_KEYS)
 """All valid keys of a load balancer table."""

@@ -25,7 +25,7 @@ def compute_availability(
 
     ``timelines`` holds each member's health timelines, starting with this member's.
     """
-    withdrawals = _withdrawals(changes)
+    withdrawals = _withdrawal_times(changes)
     for lb in _names_without_aliases(timelines):
         lb_timelines = [by_lb[lb] for by_lb in timelines if lb in by_lb]
         for id_ in _unique_keys(lb_timelines):
@@ -60,7 +60,7 @@ def _unique_keys(mappings: Iterable[Mapping[str, object]]) -> list[str]:
 class _Segment(NamedTuple):
     """The start of a timeline segment, with the member that supplied its health state."""
 
-    wall: float
+    start_wall: float
     member: int
     """Index of the member whose timeline supplies ``state``, or -1 if no member has one."""
     state: VerdictState | None
@@ -78,7 +78,7 @@ def merge_timelines(lines: Sequence[Sequence[StateTransition]]) -> list[StateTra
             segments.pop()
         elif not segments or segments[-1].state != segment.state:
             segments.append(segment)
-    return [StateTransition(segment.wall, segment.state) for segment in segments]
+    return [StateTransition(segment.start_wall, segment.state) for segment in segments]
 
 
 def _segments(lines: Sequence[Sequence[StateTransition]]) -> Iterator[_Segment]:
@@ -98,7 +98,7 @@ def _is_spurious_transition(previous: _Segment, middle: _Segment, following: _Se
     Members notice the same health transition at slightly different times, so the merged timeline
     can briefly switch to another state and back.
     """
-    is_short = following.wall - middle.wall < CLOCK_SKEW_S_MAX
+    is_short = following.start_wall - middle.start_wall < CLOCK_SKEW_S_MAX
     is_same = previous.state == following.state
     return is_short and is_same and len({previous.member, middle.member, following.member}) > 1
 
@@ -128,7 +128,7 @@ def _sum_timeline(
     return stats
 
 
-def _withdrawals(changes: Iterable[messages.Change]) -> dict[str, dict[str, list[float]]]:
+def _withdrawal_times(changes: Iterable[messages.Change]) -> dict[str, dict[str, list[float]]]:
     """Return the times at which failed addresses were withdrawn from DNS, by name and address."""
     times_by_name: dict[str, dict[str, list[float]]] = {}
     for change in changes:

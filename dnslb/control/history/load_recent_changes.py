@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dnslb.api import messages
 from dnslb.api.codec import from_time
 from dnslb.control.history.queries import HistoryQueries
-from dnslb.control.serializers import ENDED_SHOWN_S
+from dnslb.control.serializers import ENDED_DISPLAY_S
 
 ChangeList = Sequence[messages.Change]
 """A list of DNS changes, newest first."""
@@ -21,13 +21,13 @@ async def load_recent_changes(
     ``received_changes`` holds the changes that the previous leader reported. Raises `HistoryUnavailable` if
     the journal cannot be read.
     """
-    result = await history.changes(now_wall - ENDED_SHOWN_S, received=received_changes)
+    result = await history.changes(now_wall - ENDED_DISPLAY_S, received=received_changes)
     return applied_in_last_hour(result.value, now_wall)
 
 
 def applied_in_last_hour(changes: ChangeList, now_wall: float) -> ChangeList:
     """Return the changes that were applied within the last hour."""
-    since_wall = now_wall - ENDED_SHOWN_S
+    since_wall = now_wall - ENDED_DISPLAY_S
     return [c for c in changes if (time := c["applied_at"]) and from_time(time) >= since_wall]
 
 

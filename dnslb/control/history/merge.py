@@ -35,7 +35,7 @@ def _change_key(change: messages.Change) -> tuple[str, ...]:
     return change["name"], change["type"], *old_values, "to", *new_values
 
 
-class KnownChanges(NamedTuple):
+class MemberChanges(NamedTuple):
     """The DNS changes that one member knows about."""
 
     own_changes: Sequence[messages.Change]
@@ -44,7 +44,7 @@ class KnownChanges(NamedTuple):
     """Changes by other members, inferred from the replicated state."""
 
 
-def merged_changes(members: Sequence[KnownChanges]) -> list[messages.Change]:
+def merged_changes(members: Sequence[MemberChanges]) -> list[messages.Change]:
     """Merge the members' DNS changes into one list, newest first.
 
     An inferred change is omitted if the member that wrote it also reports it. The inferred version

@@ -21,7 +21,7 @@ from dnslb.api.version import PREFIX
 from dnslb.control import serializers
 from dnslb.control.history.availability import compute_availability
 from dnslb.control.history.merge import (
-    KnownChanges,
+    MemberChanges,
     MemberEvents,
     is_applied_by_peer,
     merged_changes,
@@ -67,7 +67,7 @@ class HistoryQueries:
         self._archive = archive
         self._send_query = query_members
 
-    async def why(self, name: str, at_wall: float) -> HistoryResult[messages.Why]:
+    async def explain_at(self, name: str, at_wall: float) -> HistoryResult[messages.Why]:
         """Explain the state of the load balancer ``name`` at a past time."""
         history_error: HistoryUnavailable | None = None
         explanations: list[_MemberExplanation] = []
@@ -312,7 +312,7 @@ def _all_changes(
     local_changes: Iterable[ChangeView], remote_changes: Iterable[list[messages.Change]]
 ) -> list[messages.Change]:
     """Merge local changes (oldest first) with those of other members; return them newest first."""
-    members: list[KnownChanges] = []
+    members: list[MemberChanges] = []
     seen_keys: set[tuple[str, str]] = set()
     for reply in (_own_changes(local_changes), *remote_changes):
         own_writes: list[messages.Change] = []
@@ -321,5 +321,5 @@ def _all_changes(
             if not is_applied_by_peer(change) and identity not in seen_keys:
                 seen_keys.add(identity)
                 own_writes.append(change)
-        members.append(KnownChanges(own_writes, [*filter(is_applied_by_peer, reply)]))
+        members.append(MemberChanges(own_writes, [*filter(is_applied_by_peer, reply)]))
     return merged_changes(members)

@@ -53,7 +53,7 @@ def root_cause_counts(alerts: Sequence[StatusAlert]) -> dict[tuple[str, str, str
     counts = {}
     for (kind, severity), group in groups.items():
         subject = _subject(group[0]) or "dnslb"
-        count = sum((alert.facts or NO_FACTS).omitted or 1 for alert in group)
+        count = sum((alert.facts or NO_FACTS).omitted_count or 1 for alert in group)
         counts[kind, severity, alert_title(kind, severity), subject] = count
     return counts
 

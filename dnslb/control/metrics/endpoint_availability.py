@@ -44,7 +44,7 @@ class EndpointTotals:
     """The availability and withdrawal totals of one endpoint."""
 
     stats: AvailabilityStats
-    withdrawals: int = 0
+    withdrawal_count: int = 0
     """How many times the endpoint's address was withdrawn from DNS while the endpoint was down."""
     withdrawal_s: float = 0.0
     """The seconds from the endpoint's failure until its address was withdrawn, summed over all
@@ -125,7 +125,7 @@ class EndpointTally:
             self._totals_by_balancer.get(change.key.name, {}).items() if removals else ()
         ):
             if address in removals and totals.stats.out_since is not None:
-                totals.withdrawals += 1
+                totals.withdrawal_count += 1
                 totals.withdrawal_s += max(0.0, mono - totals.stats.out_since)
 
     def totals(self, mono: float) -> Iterator[tuple[tuple[str, str, str], EndpointTotals]]:

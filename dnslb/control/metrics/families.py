@@ -124,7 +124,7 @@ class Counters:
 LB_STATES: tuple[LoadBalancerState, ...] = ("healthy", "degraded", "down", "unknown")
 CHANGE_STATES: tuple[ChangeState, ...] = ("pending", "held", "applying")
 DNS_ERRORS = ("read_failures", "write_failures")
-OTHER_ERRORS = ("commit_failures", "frozen")
+ERROR_COUNTER_NAMES = ("commit_failures", "frozen")
 """The names of the error counters in `Status.counters`.
 
 A counter can be split by label; each part then has the key ``name:LABEL``.
@@ -179,7 +179,7 @@ class _Scrape(_ProcessScrape):
         return dict(tally.totals(self.now.mono)) if is_enabled else None
 
     def total(self, *names: str) -> float:
-        return total(self.status.counters, *names)
+        return counter_total(self.status.counters, *names)
 
 
 _Value = float | Mapping[Any, float] | None
@@ -244,14 +244,14 @@ def by_label(counters: Mapping[str, float], name: str) -> dict[str, float]:
     return {k.removeprefix(prefix): v for k, v in counters.items() if k.startswith(prefix)}
 
 
-def total(counters: Mapping[str, float], *names: str) -> float:
+def counter_total(counters: Mapping[str, float], *names: str) -> float:
     """Return the sum of the named controller counters across all labels."""
     return sum(value for key, value in counters.items() if key.partition(":")[0] in names)
 
 
-def _all_errors(s: _Scrape) -> float:
+def _total_errors(s: _Scrape) -> float:
     own_errors = s.counters.etcd_errors + s.counters.kubernetes_errors + s.counters.faults
-    return s.total(*DNS_ERRORS, *OTHER_ERRORS) + own_errors
+    return s.total(*DNS_ERRORS, *ERROR_COUNTER_NAMES) + own_errors
 
 
 def _votes(scrape: _Scrape) -> dict[tuple[str, ...], float]:
@@ -283,7 +283,7 @@ def _per_endpoint(
     return by_endpoint
 
 
-def _verdicts(scrape: _Scrape) -> dict[str, float] | None:
+def _health_state_counts(scrape: _Scrape) -> dict[str, float] | None:
     verdicts = scrape.status.verdicts
     return None if verdicts is None else {state: verdicts.get(state, 0) for state in VOTE_STATES}
 
@@ -308,7 +308,7 @@ def _lease_remaining_s(scrape: _Scrape) -> float | None:
     return None if lease is None else max(lease.good_until_boot - scrape.now.boot, 0.0)
 
 
-def _oldest_changes(scrape: _Scrape) -> dict[str, float]:
+def _oldest_change_ages(scrape: _Scrape) -> dict[str, float]:
     by_state: dict[str, float] = {}
     for change in scrape.status.changes:
         if change.state in CHANGE_STATES and not change.dropped:
@@ -369,7 +369,7 @@ _CHECKS: tuple[_Metric[_ProcessScrape], ...] = (
 )
 _ENDPOINT = ("lb", "endpoint", "address")
 _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
-    _counter("general_errors_total", "Errors of any kind.", _all_errors),
+    _counter("general_errors_total", "Errors of any kind.", _total_errors),
     _counter(
         "dnscontroller_errors_dns",
         "Failed reads and writes at the provider.",
@@ -477,13 +477,13 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     _gauge(
         "dnslb_endpoint_outage_seconds_max",
         "The endpoint's longest outage since startup.",
-        _per_endpoint(lambda totals: totals.stats.longest_s),
+        _per_endpoint(lambda totals: totals.stats.longest_outage_s),
         by=_ENDPOINT,
     ),
     _counter(
         "dnslb_endpoint_withdrawals_total",
         "Times that this instance withdrew the endpoint from DNS while it was down.",
-        _per_endpoint(lambda totals: totals.withdrawals),
+        _per_endpoint(lambda totals: totals.withdrawal_count),
         by=_ENDPOINT,
     ),
     _counter(
@@ -523,7 +523,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     _gauge(
         "dnslb_verdicts",
         "Number of health checks that are up, down or unknown, by majority vote of the agents.",
-        _verdicts,
+        _health_state_counts,
         by=("verdict",),
     ),
     _gauge(
@@ -554,7 +554,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
         "dnslb_change_oldest_timestamp_seconds",
         "Unix time at which the oldest DNS change was created, by state; absent if no change "
         "has that state.",
-        _oldest_changes,
+        _oldest_change_ages,
         by=("state",),
     ),
     _gauge(

@@ -22,7 +22,7 @@ def open_files() -> float | None:
 
 
 def files_max() -> float:
-    return _limit(resource.RLIMIT_NOFILE)
+    return _soft_limit(resource.RLIMIT_NOFILE)
 
 
 def memory_bytes(*, resident: bool) -> float | None:
@@ -36,9 +36,9 @@ def memory_bytes(*, resident: bool) -> float | None:
 
 
 def memory_bytes_max() -> float:
-    return _limit(resource.RLIMIT_AS)
+    return _soft_limit(resource.RLIMIT_AS)
 
 
-def _limit(resource_id: int) -> float:
+def _soft_limit(resource_id: int) -> float:
     soft_limit, _ = resource.getrlimit(resource_id)
     return _UNLIMITED if soft_limit == resource.RLIM_INFINITY else soft_limit

@@ -20,9 +20,9 @@ from dnslb.model.views.status import Status
 from dnslb.net.clock import Clock
 from dnslb.net.http.messages import Handler, Response, Routes, ServerRequest
 from dnslb.net.http.server_connection import HttpLimits
-from dnslb.ports import Watched
+from dnslb.ports import Observable
 
-LIMITS = HttpLimits(
+HTTP_LIMITS = HttpLimits(
     header_bytes_max=8 * 1024,
     body_bytes_max=0,
     connections_max=64,
@@ -38,7 +38,7 @@ ReadyCheck = Callable[[], str | None]
 
 
 def make_handler(
-    status: Watched[Status],
+    status: Observable[Status],
     lease: Callable[[], Lease | None],
     cluster: Callable[[], ClusterView],
     counters: Counters,

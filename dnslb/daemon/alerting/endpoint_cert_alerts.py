@@ -22,7 +22,7 @@ class ExpiringCertificates:
     def __init__(self, alerts: Alerts) -> None:
         self._alerts = alerts
         self._expiries_by_agent: dict[str, Mapping[str, float]] = {}
-        self._days: frozenset[str] = frozenset()
+        self._expiry_dates: frozenset[str] = frozenset()
         self._own_expiries: Mapping[str, float] = {}
 
     def set_own_expiries(self, expiries: Mapping[str, float]) -> None:
@@ -65,9 +65,9 @@ class ExpiringCertificates:
         for url, time in sorted(expiries.items(), key=lambda item: (item[1], item[0])):
             by_day.setdefault(datetime.fromtimestamp(time, UTC).date().isoformat(), []).append(url)
         days = list(by_day)[:ALERTS_MAX]
-        for day in self._days.difference(days):
+        for day in self._expiry_dates.difference(days):
             self._alerts.clear(EXPIRY_KIND, day)
-        self._days = frozenset(days)
+        self._expiry_dates = frozenset(days)
         for day in days:
             sentence = f"the certificate of {join_limited(by_day[day], 3)} expires on {day}"
             self._alerts.put("warning", EXPIRY_KIND, day, sentence, _NEXT_STEP)

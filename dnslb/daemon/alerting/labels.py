@@ -19,7 +19,7 @@ def label_of(alert: StatusAlert, lb: str | None = None) -> str:
     elif lb and has_change_id(alert.kind):
         subject += f" for {lb}"
     elif facts.shown_subject not in ("", subject):
-        subject = f"{subject} for {facts.shown_subject}" if facts.held else facts.shown_subject
+        subject = f"{subject} for {facts.shown_subject}" if facts.held_ids else facts.shown_subject
     return alert_label(alert.kind, alert.severity, subject)
 
 
@@ -39,6 +39,6 @@ def with_shown_subject(alert: StatusAlert, status: Status) -> StatusAlert:
     if (address := alert.subject.partition(" ")[0]) not in addrs:
         address = addrs.pop() if len(addrs) == 1 else ""
     down = [view.name for view in views if view.state == "down" and alert.severity == "critical"]
-    held_lbs = {change.key.name for change in status.changes if change.id in alert.facts.held}
+    held_lbs = {change.key.name for change in status.changes if change.id in alert.facts.held_ids}
     subject = outage_subject(address, alert.severity, down or sorted(held_lbs) or alert.facts.names)
     return alert._replace(facts=alert.facts._replace(shown_subject=subject))

@@ -16,7 +16,7 @@ from dnslb.api.alert_titles import alert_title, has_change_id
 from dnslb.api.text import plural
 from dnslb.daemon.alerting.labels import label_of, with_shown_subject
 from dnslb.daemon.alerting.log_fields import AlertSubjects
-from dnslb.daemon.alerting.log_resolution import find_successor, missing_evidence, why_still_true
+from dnslb.daemon.alerting.log_resolution import find_successor, missing_evidence, still_true_reason
 from dnslb.daemon.alerting.log_throttle import (
     LINES_PER_S,
     AlertChange,
@@ -29,7 +29,7 @@ from dnslb.model.views.status import MORE, Severity, Status, StatusAlert
 from dnslb.net.clock import next_tick
 
 TICK_S = 1.0
-_STEP_DOWN_S = 2.0
+_STEP_DOWN_WINDOW_S = 2.0
 """An alert that ends this soon after the lease is lost ended because only a leader tracks it."""
 _LEVELS: Mapping[Severity, int] = {
     "critical": logging.ERROR,
@@ -57,7 +57,7 @@ class AlertLog:
         mono: Callable[[], float],
         unchecked_reason: Callable[[str, str], str] = lambda _kind, _subject: "",
     ) -> None:
-        self._mono = mono
+        self._mono_clock = mono
         self._unchecked_reason = unchecked_reason
         self._changes = AlertChanges()
         self._status: Status | None = None
@@ -80,7 +80,7 @@ class AlertLog:
         if status.lease is not None:
             self._lease_lost_mono = -math.inf
         elif old_status is not None and old_status.lease is not None:
-            self._lease_lost_mono = self._mono()
+            self._lease_lost_mono = self._mono_clock()
         if old_status is None or status.attention is not old_status.attention:
             self._write(status)
 
@@ -93,7 +93,7 @@ class AlertLog:
 
     def _write(self, status: Status) -> None:
         subjects = AlertSubjects(status)
-        for line in self._changes.advance(status.attention, self._mono()):
+        for line in self._changes.advance(status.attention, self._mono_clock()):
             if isinstance(line, Backlog):
                 _log_backlog(line)
                 continue
@@ -124,7 +124,7 @@ class AlertLog:
         if (successor := find_successor(alert, lb, older_keys, status)) is not None:
             successor = with_shown_subject(successor, status)
             text = f"alert replaced: {_describe_replacement(alert, lb, successor)}"
-        elif reason := self._why_not_evaluated(alert, context, status) or why_still_true(
+        elif reason := self._unevaluated_reason(alert, context, status) or still_true_reason(
             alert, context, status
         ):
             text = f"alert closed: {label}; {reason}"
@@ -138,12 +138,12 @@ class AlertLog:
                 fields |= _event_fields(alert, context) | {"event": "caught-up"}
         log.info("%s", text, extra={"fields": fields})
 
-    def _why_not_evaluated(
+    def _unevaluated_reason(
         self, alert: StatusAlert, context: Mapping[str, str], status: Status
     ) -> str | None:
         """Explain why this instance cannot tell whether an ended alert is still true, or None."""
         reason = self._unchecked_reason(alert.kind, alert.subject)
-        if not reason and self._mono() - self._lease_lost_mono < _STEP_DOWN_S:
+        if not reason and self._mono_clock() - self._lease_lost_mono < _STEP_DOWN_WINDOW_S:
             reason = "the next leader raises it again if it still applies"
         if not reason:
             evidence_gap = missing_evidence(alert, context, status)

@@ -2,7 +2,7 @@
 
 An alert is resolved only if its condition was evaluated and found to be false. It is not resolved
 if another alert took over (`find_successor`), if the evidence for evaluating it is missing
-(`missing_evidence`), or if the condition still holds (`why_still_true`).
+(`missing_evidence`), or if the condition still holds (`still_true_reason`).
 """
 
 from __future__ import annotations
@@ -95,7 +95,7 @@ def _views_of(
             yield status.loadbalancers[name]
 
 
-def why_still_true(alert: StatusAlert, context: Mapping[str, str], status: Status) -> str | None:
+def still_true_reason(alert: StatusAlert, context: Mapping[str, str], status: Status) -> str | None:
     """Explain why an alert has ended although its text is still true, or return None."""
     if entry_of(alert.kind).event == "held" and alert.subject in status.operator.dropped:
         return "the change was rejected"

@@ -5,7 +5,7 @@ back is therefore delayed, not lost: a later pass finds the same difference, unl
 
 - A new or more severe alert is logged at once. A new `info` alert is logged only after `INFO_DELAY_S`.
 - A resolved or less severe alert is also logged at once. If the alert is flapping, it must first
-  stay that way for `STABLE_S`.
+  stay that way for `STABLE_PERIOD_S`.
 - Changes of an alert's text are logged at growing intervals, since many texts contain a counter.
 - Each combination of kind, severity and transition has its own rate limit, so that a flood of one
   kind never delays another kind, or a more severe alert.
@@ -23,7 +23,7 @@ from dnslb.model.views.status import MORE, SEVERITIES, Severity, StatusAlert
 BURST_LINES = 20
 LINES_PER_S = 1.0
 """The sustained rate of alert log lines, after an initial burst of `BURST_LINES` lines."""
-BACKLOG_S = 60.0
+BACKLOG_PERIOD_S = 60.0
 """The minimum time between two log lines reporting that a rate limit is delaying alerts."""
 INFO_DELAY_S = 2.0
 """How long an `info` alert must last before it is logged.
@@ -32,7 +32,7 @@ Shorter ones are routine: at startup, every load balancer has one until its firs
 """
 FLAP_RECOVERIES, FLAP_WINDOW_S = 2, 600.0
 """An alert is flapping if it fires again after this many recoveries within this time."""
-STABLE_S = 60.0
+STABLE_PERIOD_S = 60.0
 UPDATE_S = (10.0, 60.0, 300.0, 900.0, 3600.0)
 """The minimum seconds before logging the first, second, third... change of an alert's text.
 
@@ -42,7 +42,7 @@ The last value applies to all further changes.
 Transition = Literal["firing", "flapping", "updated", "resolved"]
 AlertKey = tuple[str, str]
 """The identity of an alert: its kind and subject."""
-_Limit = tuple[str, Severity, Transition]
+_RateLimitKey = tuple[str, Severity, Transition]
 
 
 class AlertChange(NamedTuple):
@@ -75,7 +75,7 @@ class _LogState:
     """When the last line about this alert was logged."""
     update_count: int = 0
     """The number of text changes logged since the alert's severity last changed."""
-    recoveries: tuple[float, ...] = ()
+    recovery_times: tuple[float, ...] = ()
     """The last times that the alert was logged as resolved or less severe; at most
     `FLAP_RECOVERIES`.
     """
@@ -86,7 +86,7 @@ class _LogState:
     """
 
     def recent_recoveries(self, mono: float) -> int:
-        return sum(mono - recovered_at < FLAP_WINDOW_S for recovered_at in self.recoveries)
+        return sum(mono - recovered_at < FLAP_WINDOW_S for recovered_at in self.recovery_times)
 
 
 class AlertChanges:
@@ -95,7 +95,7 @@ class AlertChanges:
     def __init__(self) -> None:
         self._log_states: dict[AlertKey, _LogState] = {}
         self._info_since: dict[AlertKey, float] = {}
-        self._burst_refilled_at: dict[_Limit, float] = {}
+        self._burst_refilled_at: dict[_RateLimitKey, float] = {}
         """When each rate limit will allow a full burst again."""
         self._backlog_at: dict[tuple[str, Severity], float] = {}
 
@@ -113,7 +113,7 @@ class AlertChanges:
             change = self._due(key, active_alerts.get(key), mono)
             if change is None:
                 continue
-            if self._admit(change, mono):
+            if self._charge_rate_limit(change, mono):
                 self._record(key, change, mono)
                 lines.append(change)
             elif change.transition in ("firing", "flapping"):
@@ -131,7 +131,7 @@ class AlertChanges:
         if old_alert is not None and _rank(alert) < _rank(old_alert):
             if state.improved_since is None:
                 state.improved_since = mono
-            if state.is_flapping and mono - state.improved_since < STABLE_S:
+            if state.is_flapping and mono - state.improved_since < STABLE_PERIOD_S:
                 return None
             if alert is None:
                 return AlertChange("resolved", old_alert)
@@ -151,7 +151,7 @@ class AlertChanges:
             return AlertChange("updated", alert)
         return None
 
-    def _admit(self, change: AlertChange, mono: float) -> bool:
+    def _charge_rate_limit(self, change: AlertChange, mono: float) -> bool:
         """Charge one line to the change's rate limit; return False if the limit is exhausted."""
         transition, alert = change.transition, change.alert
         # This summary alert gives the size of a mass failure, so it is never delayed.
@@ -169,7 +169,7 @@ class AlertChanges:
         alert = None if change.transition == "resolved" else change.alert
         state.update_count = state.update_count + 1 if _rank(alert) == _rank(state.alert) else 0
         if _rank(alert) < _rank(state.alert):
-            state.recoveries = (*state.recoveries, mono)[-FLAP_RECOVERIES:]
+            state.recovery_times = (*state.recovery_times, mono)[-FLAP_RECOVERIES:]
             state.is_flapping = False
         elif change.transition == "flapping":
             state.is_flapping = True
@@ -177,7 +177,7 @@ class AlertChanges:
 
     def _backlogs(self, counts: Counter[tuple[str, Severity]], mono: float) -> Iterator[Backlog]:
         for group, alerts in counts.items():
-            if group not in self._backlog_at or mono - self._backlog_at[group] >= BACKLOG_S:
+            if group not in self._backlog_at or mono - self._backlog_at[group] >= BACKLOG_PERIOD_S:
                 self._backlog_at[group] = mono
                 yield Backlog(*group, alerts)
 

@@ -25,7 +25,7 @@ from dnslb.model.views.status import (
 from dnslb.ports import Alerts
 
 CONFIG_REFUSED = Kind.CONFIG_REFUSED
-_SAME_OUTAGE_S = 5.0
+_SAME_OUTAGE_WINDOW_S = 5.0
 """If this instance notices an outage at most this many seconds after the leader did, both count as
 the same outage.
 """
@@ -93,7 +93,7 @@ class ActiveAlerts:
         outage_starts = [
             alert.since_wall for alert in self._alerts.values() if alert.kind == OUTAGE
         ]
-        same_outage_until_wall = max(outage_starts, default=-math.inf) + _SAME_OUTAGE_S
+        same_outage_until_wall = max(outage_starts, default=-math.inf) + _SAME_OUTAGE_WINDOW_S
         kept_keys = {
             (alert.kind, alert.subject)
             for alert in status.attention

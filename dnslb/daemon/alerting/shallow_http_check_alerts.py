@@ -19,7 +19,7 @@ _WARNINGS: Mapping[OriginNote, Kind] = {
     "became-file": Kind.RESPONSE_STATIC,
 }
 """The alert kinds for responses that suggest that the application is already down."""
-_NOTICES: Mapping[OriginNote, Kind] = {
+_KIND_BY_ORIGIN: Mapping[OriginNote, Kind] = {
     "cache": Kind.CHECK_CACHED,
     "file": Kind.CHECK_STATIC,
     "proxy": Kind.CHECK_PROXY,
@@ -37,7 +37,7 @@ class ResponseOriginAlerts:
     def __init__(self, alerts: Alerts) -> None:
         self._alerts = alerts
         # Each agent's latest report, and its checks that pass without reaching the application.
-        self._latest: dict[str, tuple[Report, _Findings]] = {}
+        self._by_agent: dict[str, tuple[Report, _Findings]] = {}
 
     def add_report(
         self, report: Report, agents: Collection[str], lbs: Collection[LoadBalancer] = ()
@@ -45,18 +45,18 @@ class ResponseOriginAlerts:
         """Update the alerts from a report, and forget agents that are not in ``agents``."""
         if not report.complete:
             return  # A newly started agent has not seen all responses yet.
-        last_report, old_findings = self._latest.get(report.agent, (None, frozenset()))
+        last_report, old_findings = self._by_agent.get(report.agent, (None, frozenset()))
         is_same = last_report is not None and _has_same_results(last_report, report)
         new_findings = old_findings if is_same else _find_shallow_checks(report, lbs)
-        self._latest[report.agent] = report, new_findings
-        removed_agents = [name for name in self._latest if name not in agents]
+        self._by_agent[report.agent] = report, new_findings
+        removed_agents = [name for name in self._by_agent if name not in agents]
         for name in removed_agents:
-            del self._latest[name]
+            del self._by_agent[name]
         if removed_agents or (new_findings is not old_findings and new_findings != old_findings):
-            self._update_alerts(frozenset(f for _, some in self._latest.values() for f in some))
+            self._update_alerts(frozenset(f for _, some in self._by_agent.values() for f in some))
 
     def _update_alerts(self, findings: _Findings) -> None:
-        for note, kind in {**_WARNINGS, **_NOTICES}.items():
+        for note, kind in {**_WARNINGS, **_KIND_BY_ORIGIN}.items():
             monitors = sorted(
                 (monitor for origin, monitor in findings if origin == note), key=checked_url
             )

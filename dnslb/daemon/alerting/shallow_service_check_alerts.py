@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from dnslb.advice.service_checks import MYSQL_ACCOUNT
+from dnslb.advice.service_checks import MYSQL_LOGIN_ADVICE
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.text import join_limited
 from dnslb.model.checks.check_failure_reason import ReasonKind
 from dnslb.model.votes.health import UP, Report
 from dnslb.ports import Alerts
 
-_TEXTS: Mapping[ReasonKind, tuple[str, str]] = {
+_NOTICE_TEXTS: Mapping[ReasonKind, tuple[str, str]] = {
     "connect-only": (
         (
             "the protocol-level health check has never passed on {endpoints}, so dnslb only "
@@ -28,7 +28,7 @@ _TEXTS: Mapping[ReasonKind, tuple[str, str]] = {
             "only every 5 minutes. A server that hangs, or that fails behind a proxy, could stay "
             "in DNS for that long"
         ),
-        MYSQL_ACCOUNT,
+        MYSQL_LOGIN_ADVICE,
     ),
     "service-error": (
         (
@@ -62,14 +62,14 @@ class ServiceCheckNotices:
         warnings = frozenset(
             (reason.kind, f"{monitors[i].service}://{monitors[i].host_port}", reason.detail)
             for i, reason in report.reasons.items()
-            if reason.kind in _TEXTS and report.votes[i] == UP and monitors[i].service
+            if reason.kind in _NOTICE_TEXTS and report.votes[i] == UP and monitors[i].service
         )
         seen = {**self._warnings_by_agent, report.agent: warnings}
         seen = {agent: entries for agent, entries in seen.items() if entries and agent in agents}
         if seen == self._warnings_by_agent:
             return
         self._warnings_by_agent = seen
-        for kind, (sentence, step) in _TEXTS.items():
+        for kind, (sentence, step) in _NOTICE_TEXTS.items():
             if errors := {
                 url: e for entries in seen.values() for of, url, e in sorted(entries) if of == kind
             }:

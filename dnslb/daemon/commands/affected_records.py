@@ -45,7 +45,7 @@ class Record(NamedTuple):
 def with_all_names(status: Status, reply: RespondToCommand) -> RespondToCommand:
     """Extend ``reply`` to every name that has one of its addresses in DNS, or recently had."""
     addresses = frozenset(reply.addresses)
-    names = {name for name, _ in _traces(status, addresses)}
+    names = {name for name, _ in _known_name_address_pairs(status, addresses)}
     views = status.loadbalancers.values()
     names.update(view.name for view in views if not addresses.isdisjoint(view.published or ()))
     return replace(reply, lbs=(*reply.lbs, *sorted(names.difference(reply.lbs))))
@@ -60,7 +60,7 @@ def with_wait_names(status: Status, command: Command, reply: RespondToCommand) -
 
 def affected_records(status: Status, reply: RespondToCommand) -> Iterator[Record]:
     """Yield the records of the addresses in ``reply`` at the names in it."""
-    traces = _traces(status, frozenset(reply.addresses))
+    traces = _known_name_address_pairs(status, frozenset(reply.addresses))
     for name in reply.lbs:
         view, by_address = status.loadbalancers.get(name), dict[str, list[EndpointView]]()
         for entry in view.endpoints if view else ():
@@ -85,7 +85,7 @@ def _released(status: Status, name: str, address: str) -> Iterator[Record]:
         yield Record(name, address, last_write.zone, False, last_write.ttl_before)
 
 
-def _traces(status: Status, addresses: frozenset[str]) -> set[tuple[str, str]]:
+def _known_name_address_pairs(status: Status, addresses: frozenset[str]) -> set[tuple[str, str]]:
     """Return each name and address that has an override, a recent change or a released record."""
     seen: list[tuple[str, Iterable[str]]]
     seen = [(change.key.name, (*change.before, *change.after)) for change in status.changes]

@@ -33,7 +33,7 @@ AddressesByLb = Mapping[str, tuple[str, ...] | None]
 """The addresses in DNS for each load balancer; None while they are unknown."""
 
 
-def published_of(status: Status) -> AddressesByLb:
+def published_addresses(status: Status) -> AddressesByLb:
     return {name: view.published for name, view in status.loadbalancers.items()}
 
 
@@ -55,7 +55,7 @@ def is_settled(
     if command.kind == "sync":
         zones = [status.zones[name] for name in _synced_zones(status, command)]
         is_read = all(_has_sync_finished(zone, since_wall) for zone in zones)
-        return is_read and _IN_PROGRESS not in _sync_obstacles(status, command)
+        return is_read and _IN_PROGRESS_TEXT not in _sync_obstacles(status, command)
     if command.kind == "release" and command.delete:
         pending_names = [name for name in reply.lbs if name in status.released]
         return all(why_not_deleted(status, name) for name in pending_names)
@@ -64,7 +64,7 @@ def is_settled(
         for entry in endpoints_awaiting_recovery(status, reply)
     ):
         return False
-    return all(_why_out_of_sync(status, name) != _IN_PROGRESS for name in reply.lbs)
+    return all(_why_out_of_sync(status, name) != _IN_PROGRESS_TEXT for name in reply.lbs)
 
 
 def endpoints_awaiting_recovery(status: Status, reply: RespondToCommand) -> Iterator[EndpointView]:
@@ -108,7 +108,7 @@ def describe_result(
             *(f"the records of {name} were deleted" for name in deleted_names),
             *(
                 f"the records of {name} are not deleted yet: "
-                f"{why_not_deleted(status, name) or _IN_PROGRESS}"
+                f"{why_not_deleted(status, name) or _IN_PROGRESS_TEXT}"
                 for name in pending_names
             ),
         )
@@ -124,7 +124,7 @@ def describe_result(
 
 # ---------------------------------------------------------------------------------- addresses
 
-_IN_PROGRESS = "the change is in progress"
+_IN_PROGRESS_TEXT = "the change is in progress"
 _OVERRIDE_COMMANDS = ("drain", "force-up", "force-down", "clear")
 
 
@@ -252,7 +252,7 @@ def _why_out_of_sync(status: Status, name: str) -> str | None:
         return status.gate
     if view.zone is None:
         return "dnslb has not found the name's zone at the provider"
-    return _unmanaged_reason(status, name) or _IN_PROGRESS
+    return _unmanaged_reason(status, name) or _IN_PROGRESS_TEXT
 
 
 def _is_affected(zone: ZoneView, view: LoadBalancerView) -> bool:
@@ -334,7 +334,7 @@ def _blocking_change(status: Status, view: LoadBalancerView) -> ChangeView | Non
 # -------------------------------------------------------------------------------------- zones
 
 _REPAIRS_MAX = 10
-_QUOTED_KINDS = SINGLE_NAME_KINDS | {Kind.ZONE_ERROR}
+_REPORTED_KINDS = SINGLE_NAME_KINDS | {Kind.ZONE_ERROR}
 """The kinds of alerts whose cause the result of a zone's sync already gives."""
 
 
@@ -407,7 +407,7 @@ def _describe_sync(status: Status, command: Command, since_wall: float) -> Itera
     for name in _synced_zones(status, command):
         yield from _describe_zone(status, status.zones[name], views[name], drifts[name], since_wall)
     alerts = _critical_alerts(status, command)
-    alerts = [alert for alert in alerts if not (alert.part_of or alert.kind in _QUOTED_KINDS)]
+    alerts = [alert for alert in alerts if not (alert.part_of or alert.kind in _REPORTED_KINDS)]
     yield from (f"critical: {alert.sentence}" for alert in alerts[:_REPAIRS_MAX])
     if len(alerts) > _REPAIRS_MAX:
         yield f"{len(alerts)} critical alerts in all; see dnslbctl status"
@@ -431,7 +431,7 @@ def _describe_zone(
     for view in views:
         if reason := _why_out_of_sync(status, view.name):
             names_by_reason.setdefault(reason, []).append(view.name)
-    updating_names = set(names_by_reason.pop(_IN_PROGRESS, ()))
+    updating_names = set(names_by_reason.pop(_IN_PROGRESS_TEXT, ()))
     repairs = [
         change
         for change in drifts

@@ -173,7 +173,7 @@ def _released_expiries(
 def _other_expiries(status: Status, record: Record, served_wall: float) -> Iterator[float]:
     """Yield the cache expiries that the history of DNS changes does not show."""
     if (zone := status.zones.get(record.zone)) is not None:
-        yield zone.vanished.get((record.name, record.address), 0.0)
+        yield zone.vanished_until.get((record.name, record.address), 0.0)
     # A deleted RRset stores no TTL, so those of the name's other RRsets count too.
     for rtype in MANAGED_RTYPES:
         if (old_ttl := status.old_ttls.get(RRsetKey(record.name, rtype))) is not None:

@@ -21,7 +21,7 @@ from dnslb.daemon.commands.outcome import (
     endpoints_awaiting_recovery,
     is_settled,
     is_sync_clean,
-    published_of,
+    published_addresses,
 )
 from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.daemon.observe.event_log import EventLog
@@ -65,7 +65,7 @@ class DaemonOperations:
         self._clock = clock
         self._post_event = post_event
         self._check_endpoints = check_endpoints
-        self._tickets = count(1)
+        self._ticket_counter = count(1)
         self._pending_commands: dict[int, tuple[trio.Event, list[RespondToCommand]]] = {}
         self._lease_acquired_wall = clock.now().wall
         """When this instance acquired the lease.
@@ -102,7 +102,7 @@ class DaemonOperations:
 
         Raises `CommandRefused` if the controller rejects the command.
         """
-        dns_before, received_at = published_of(self.status.value), self._clock.now()
+        dns_before, received_at = published_addresses(self.status.value), self._clock.now()
         if command.for_s is not None:
             command = replace(command, expires_wall=received_at.wall + command.for_s)
         reply: RespondToCommand | None = None
@@ -232,7 +232,7 @@ class DaemonOperations:
                 f"the command was not run because {COMMANDS_MAX} commands are already pending; "
                 "try again"
             )
-        ticket = next(self._tickets)
+        ticket = next(self._ticket_counter)
         event, replies = trio.Event(), list[RespondToCommand]()
         self._pending_commands[ticket] = (event, replies)
         try:

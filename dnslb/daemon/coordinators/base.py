@@ -40,7 +40,7 @@ class Coordinator:
     """
     sources: tuple[Source, ...] = ()
     """The sources that deliver health reports from other members."""
-    own_alerts: frozenset[str] = frozenset()
+    local_alert_kinds: frozenset[str] = frozenset()
     """Alert kinds that are local to this instance, so that another instance may not know of them.
     """
     successors: Successors | None = None

@@ -25,7 +25,7 @@ from dnslb.model.election.lease import Lease
 from dnslb.model.election.successor_probe_messages import PROVIDER_UNREACHABLE
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.net.clock import Clock
-from dnslb.net.kubernetes.session import connector
+from dnslb.net.kubernetes.session import make_connector
 
 
 class KubernetesCoordinator(Coordinator):
@@ -38,7 +38,7 @@ class KubernetesCoordinator(Coordinator):
         assert kubernetes is not None
         self._config = config
         namespace, name = kubernetes.lock_namespace, kubernetes.lock_name
-        self._client = client = KubernetesClient(namespace, connector(kubernetes.kubeconfig))
+        self._client = client = KubernetesClient(namespace, make_connector(kubernetes.kubeconfig))
         store = KubernetesStateStore(
             client,
             namespace,
@@ -77,7 +77,7 @@ class KubernetesCoordinator(Coordinator):
         self._identity = identity
         super().__init__(daemon, store, elector, cluster)
         lease_kinds = (Kind.KUBERNETES, Kind.LEASE_STATE, Kind.LEASE_STUCK)
-        self.own_alerts = frozenset((*lease_kinds, CONFIG_REFUSED, PROVIDER_UNREACHABLE))
+        self.local_alert_kinds = frozenset((*lease_kinds, CONFIG_REFUSED, PROVIDER_UNREACHABLE))
         self.successors = self._successors = LeaseSuccessors(
             identity, client, elector, daemon.probe
         )

@@ -72,12 +72,12 @@ class RaftCoordinator(Coordinator):
             dial=self._listener.tls.with_tls(dial_tcp),
             verify_peer=self._listener.tls.verify_peer,
         )
-        super().__init__(daemon, member.store, member.watched_elector, member)
+        super().__init__(daemon, member.store, member.guarded_elector, member)
         self.successors = member.successors
         self._voting_agents = VotingAgents(config.instance_id, member.voters)
         self.voters, self.sources = self._voting_agents.agents, (member.source,)
         cluster_kinds = (Kind.RAFT_NO_LEADER, Kind.RAFT_REMOVED, Kind.RAFT_ADDRESS)
-        self.own_alerts = frozenset((*cluster_kinds, CONFIG_REFUSED, STATE_DIRECTORY))
+        self.local_alert_kinds = frozenset((*cluster_kinds, CONFIG_REFUSED, STATE_DIRECTORY))
         member.announce_config_digest(config.digest, partial(digest_parts, config))
         # Use the latest membership in the Raft log, even if it is not committed, because the other
         # members already count those voters.
@@ -166,7 +166,7 @@ class RaftCoordinator(Coordinator):
         return not self._member.watch.is_taken
 
     def was_named_leader(self, term: int) -> bool:
-        return self._member.elector.named_term == term
+        return self._member.elector.designated_term == term
 
     async def stamp(self, age_s: float, timeout_s: float, local: Operations) -> Stamp | None:
         return await self._member.router.stamp(age_s, timeout_s)

@@ -44,7 +44,7 @@ class SingletonCoordinator(Coordinator):
         super().__init__(
             daemon, self._store, DirectoryGuardedElector(elector, self._directory_monitor), members
         )
-        self.own_alerts = frozenset((STATE_DIRECTORY,))
+        self.local_alert_kinds = frozenset((STATE_DIRECTORY,))
 
     async def _run(self) -> None:
         await self._directory_monitor.run()

@@ -16,7 +16,7 @@ import trio
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.text import plural
 from dnslb.config.tables.endpoint_sources import SRV
-from dnslb.config.tables.kubernetes_source import K8S, read_place
+from dnslb.config.tables.kubernetes_source import K8S, parse_url
 from dnslb.config.tables.loadbalancers import ENDPOINTS_MAX
 from dnslb.daemon.endpoints import own_wildcard
 from dnslb.daemon.endpoints.kubernetes_discovery.advice import resolution_step
@@ -24,7 +24,7 @@ from dnslb.daemon.endpoints.kubernetes_discovery.objects import is_published
 from dnslb.daemon.endpoints.kubernetes_discovery.watch import SourceWatch
 from dnslb.daemon.endpoints.name_capacity import ReleasedRRsets
 from dnslb.daemon.endpoints.name_discovery import NameDiscovery
-from dnslb.daemon.endpoints.target_file import FIX_STEP, TargetFile, read_endpoints
+from dnslb.daemon.endpoints.target_file import FIX_ADVICE, TargetFile, read_endpoints
 from dnslb.errors import DnslbError
 from dnslb.model.balancers.loadbalancer import PRIORITY_MAX, LoadBalancer, address_limit
 from dnslb.model.balancers.merge_discovered_endpoints import (
@@ -40,8 +40,8 @@ from dnslb.net.watchable import Watchable
 from dnslb.ports import Alerts
 
 ALERT = Kind.ENDPOINTS_FROM
-POLL_S = 1.0
-BATCH_S = 0.2
+POLL_INTERVAL_S = 1.0
+BATCH_INTERVAL_S = 0.2
 """The shortest interval between two polls of a Kubernetes source, which batches its changes."""
 STORE_S_MAX = 15.0
 LOOKUPS_MAX = 20
@@ -102,7 +102,7 @@ class Discovery:
         self._watched_sources: Watchable[frozenset[str]] = Watchable(frozenset())
         self._names: dict[str, dict[str, RecordTracker[str]]] = {}
         self._wildcard_tests: dict[str, dict[str, own_wildcard.WildcardTest]] = {}
-        self._services: dict[str, RecordTracker[SrvRecord]] = {}
+        self._srv_lookups: dict[str, RecordTracker[SrvRecord]] = {}
         self._files: dict[str, TargetFile[ListedTarget]] = {}
         self._lookup_limiter = trio.CapacityLimiter(LOOKUPS_MAX)
         self._responded_sources: set[str] = set()
@@ -111,11 +111,11 @@ class Discovery:
             clock, alerts, report_targets, resolver, self._kubeconfigs, report_readable, released
         )
         # The discovered endpoints that are stored and in effect, by discovery source.
-        self.stored: DiscoveredTargets = {}
-        self._index_cache = _Index(self.stored)
+        self.targets: DiscoveredTargets = {}
+        self._index_cache = _Index(self.targets)
 
     def use_stored(self, targets: DiscoveredTargets) -> None:
-        self.stored = targets
+        self.targets = targets
         self._name_discovery.use_stored(targets)
 
     async def wait_for_sources(self) -> None:
@@ -146,7 +146,7 @@ class Discovery:
         if is_leader != self._is_leader:
             self._is_leader = is_leader
             self._name_discovery.set_leading(is_leader)
-            self._names, self._services, self._files, self._wildcard_tests = {}, {}, {}, {}
+            self._names, self._srv_lookups, self._files, self._wildcard_tests = {}, {}, {}, {}
             self._update_watched()
 
     def _update_watched(self) -> None:
@@ -172,7 +172,7 @@ class Discovery:
                     self._watches.pop(source, None)
                 for source in sources - task_scopes.keys():
                     if source.startswith(K8S):
-                        self._watches[source] = SourceWatch(read_place(source), self._kubeconfigs)
+                        self._watches[source] = SourceWatch(parse_url(source), self._kubeconfigs)
                         self._watches[source].set_loadbalancers(self._loadbalancers)
                     task_scopes[source] = trio.CancelScope()
                     nursery.start_soon(self._run_source, source, task_scopes[source])
@@ -181,7 +181,7 @@ class Discovery:
     async def _remember_contexts(self) -> None:
         """Note the current contexts at startup, also on a member that leads only much later."""
         sources = self._sources | self._name_discovery.sources
-        for path in {read_place(source).kubeconfig for source in sources if source.startswith(K8S)}:
+        for path in {parse_url(source).kubeconfig for source in sources if source.startswith(K8S)}:
             remember_context = self._kubeconfigs.remember_context
             await trio.to_thread.run_sync(remember_context, path, abandon_on_cancel=True)
 
@@ -199,10 +199,10 @@ class Discovery:
         while True:
             revision = watch.changes.revision if watch else 0
             targets, problems = await self._poll_source(source)
-            if self.stored.get(source, ()) != known_targets:
+            if self.targets.get(source, ()) != known_targets:
                 # An earlier result was stored, so the store works although the source changes.
                 changed_mono = None
-            known_targets, is_unstored = self.stored.get(source, ()), False
+            known_targets, is_unstored = self.targets.get(source, ()), False
             if targets and set(targets) != set(known_targets):
                 now_mono = self._clock.now().mono
                 changed_mono = changed_mono or now_mono
@@ -210,7 +210,7 @@ class Discovery:
                 self._report_targets({source: targets})
             else:
                 changed_mono = None
-            known_targets = self.stored.get(source, ())
+            known_targets = self.targets.get(source, ())
             if is_unstored:
                 text = (
                     f"the new endpoint list from {source} is not in effect yet, because dnslb "
@@ -225,10 +225,10 @@ class Discovery:
                 if self._sources <= self._responded_sources:
                     self._all_responded.set()
             if watch is None:
-                await trio.sleep(POLL_S)
+                await trio.sleep(POLL_INTERVAL_S)
                 continue
-            with trio.move_on_after(POLL_S):
-                await trio.sleep(BATCH_S)
+            with trio.move_on_after(POLL_INTERVAL_S):
+                await trio.sleep(BATCH_INTERVAL_S)
                 await watch.changes.wait_changed(revision)
 
     async def _poll_source(self, source: str) -> tuple[tuple[Target, ...], list[str]]:
@@ -245,7 +245,7 @@ class Discovery:
         # Check the limits on the number of endpoints first, so that an oversized list is never
         # built.
         own_count = sum(map(len, hosts.values()))
-        other_count = self._index().count - len(self.stored.get(source, ()))
+        other_count = self._index().count - len(self.targets.get(source, ()))
         for count, limit in (
             (own_count, address_limit([source])),
             (own_count + other_count, ENDPOINTS_MAX),
@@ -266,7 +266,7 @@ class Discovery:
         """Return the addresses of each host name in ``entries``, and add errors to ``problems``."""
         old_lookups = self._names.get(source, {})
         names = dict.fromkeys(entry.name for entry in entries if entry.name)
-        lookups = {name: old_lookups.get(name) or self._lookup(source, name) for name in names}
+        lookups = {name: old_lookups.get(name) or self._make_lookup(source, name) for name in names}
         self._names[source] = lookups
         tests = self._update_wildcard_tests(source, names)
         addresses: dict[str, tuple[str, ...]] = {}
@@ -318,7 +318,7 @@ class Discovery:
         if source not in self._watches:
             return ()
         current_targets = {entry.target._replace(path=""): entry.target for entry in entries}
-        targets = self.stored.get(source, ())
+        targets = self.targets.get(source, ())
         return tuple(current_targets.get(target._replace(path=""), target) for target in targets)
 
     async def _list_entries(self, source: str) -> tuple[Sequence[ListedTarget], list[str]]:
@@ -338,13 +338,13 @@ class Discovery:
         if not source.startswith(SRV):
             return [ListedTarget(source, Target("", name=source.removesuffix(".")))], []
         name = source.removeprefix(SRV)
-        if (lookup := self._services.get(source)) is None:
-            records = [SrvRecord(t.name, t.port, t.priority) for t in self.stored.get(source, ())]
+        if (lookup := self._srv_lookups.get(source)) is None:
+            records = [SrvRecord(t.name, t.port, t.priority) for t in self.targets.get(source, ())]
             query, is_down = (
                 partial(self._resolver().find_services, name),
                 partial(self._is_service_down, source),
             )
-            lookup = self._services[source] = RecordTracker(query, records, self._clock, is_down)
+            lookup = self._srv_lookups[source] = RecordTracker(query, records, self._clock, is_down)
         async with self._lookup_limiter:
             services = await lookup.records()
         entries = [
@@ -365,11 +365,11 @@ class Discovery:
             ListedTarget(f"{target.name}.", target._replace(host=""))
             if target.name and target.name not in own_names
             else ListedTarget("", target)
-            for target in self.stored.get(source, ())
+            for target in self.targets.get(source, ())
         )
         return list(dict.fromkeys(entries))
 
-    def _lookup(self, source: str, name: str) -> RecordTracker[str]:
+    def _make_lookup(self, source: str, name: str) -> RecordTracker[str]:
         """Create the address lookup for a host name, seeded with the addresses in effect."""
         known_hosts = list(self._index().hosts.get(name.removesuffix("."), ()))
         query = partial(self._resolver().find_addresses, name)
@@ -378,8 +378,8 @@ class Discovery:
         )
 
     def _index(self) -> _Index:
-        if self._index_cache.by_source is not self.stored:
-            self._index_cache = _Index(self.stored)
+        if self._index_cache.by_source is not self.targets:
+            self._index_cache = _Index(self.targets)
         return self._index_cache
 
     def _is_unhealthy_everywhere(self, source: str, address: str) -> bool:
@@ -416,7 +416,7 @@ class Discovery:
                 "lookup"
             )
         elif source.startswith("/"):
-            step = FIX_STEP
+            step = FIX_ADVICE
         elif (watch := self._watches.get(source)) is not None:
             step = watch.problem.step if watch.problem else resolution_step(watch.effective_source)
         self._raise_alert(source, message, known_count, step)

@@ -26,21 +26,21 @@ from dnslb.ports import Alerts, MonitorListStore, PreparedMonitorListWrite
 # Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.daemon.monitor_list")
 
-PREPARE_S_MAX = 10.0
+PREPARE_TIMEOUT_S = 10.0
 SEND_S_MAX = 5.0
 CONFLICT_WINDOW_S = 600.0
 """If the monitor list has to be rewritten `CONFLICT_WRITES` times within this many seconds, another
 program is assumed to be overwriting it.
 """
 CONFLICT_WRITES = 3
-WRITES_KEPT = 32
+WRITE_HISTORY_MAX = 32
 FAILED_KIND, CONTESTED_KIND = Kind.MONITOR_LIST, Kind.MONITOR_LIST_CONTESTED
 _PAUSE_S = 0.5
 """The pause after each attempt to write the monitor list, even if the list was already correct or
 this instance was not allowed to write.
 """
-_FAILURE_BACKOFF = Backoff(first_s=0.5, max_s=30.0, jitter=0.5)
-_CONFLICT_BACKOFF = Backoff(first_s=5.0, max_s=300.0, jitter=0.5)
+_FAILURE_BACKOFF = Backoff(initial_s=0.5, max_s=30.0, jitter=0.5)
+_CONFLICT_BACKOFF = Backoff(initial_s=5.0, max_s=300.0, jitter=0.5)
 
 
 class MonitorListWorker:
@@ -64,13 +64,13 @@ class MonitorListWorker:
         self._gate = gate
         self._clock = clock
         self._alerts = alerts
-        self._observe_s = observe_s
+        self._observe_duration_s = observe_s
         self._on_error = on_error
         self._jitter = jitter
         self._desired_list: PublishMonitorList | None = None
         self._change_event = trio.Event()
         self._scope: trio.CancelScope | None = None
-        self._write_times: deque[float] = deque(maxlen=WRITES_KEPT)
+        self._write_times: deque[float] = deque(maxlen=WRITE_HISTORY_MAX)
 
     def publish_nowait(self, request: PublishMonitorList) -> None:
         """Set the monitor list to keep in the store, and cancel any write of an older list.
@@ -89,19 +89,19 @@ class MonitorListWorker:
             request = self._desired_list
             if request is not None and request.token is not None:
                 with trio.CancelScope() as self._scope:
-                    await self._maintain(request, request.token)
+                    await self._keep_published(request, request.token)
                 self._scope = None
             else:
                 self._alerts.clear(FAILED_KIND)
                 self._alerts.clear(CONTESTED_KIND)
                 await self._change_event.wait()
 
-    async def _maintain(self, request: PublishMonitorList, token: FencingToken) -> None:
+    async def _keep_published(self, request: PublishMonitorList, token: FencingToken) -> None:
         failures = 0
         self._write_times.clear()
         while True:
             if not failures:
-                await self._wait_differs(request)
+                await self._wait_for_drift(request)
             await trio.sleep(self._pause_s())
             try:
                 if await self._write(request, token):
@@ -115,7 +115,7 @@ class MonitorListWorker:
                 self._alerts.clear(FAILED_KIND)
                 await trio.sleep(_PAUSE_S)
 
-    async def _wait_differs(self, request: PublishMonitorList) -> None:
+    async def _wait_for_drift(self, request: PublishMonitorList) -> None:
         if self._write_times:
             with trio.move_on_after(CONFLICT_WINDOW_S):
                 await self._store.wait_differs(request.monitors)
@@ -131,18 +131,18 @@ class MonitorListWorker:
         if self._gate.token_refusal(token) is not None:
             return False
         prepared_write: PreparedMonitorListWrite | None = None
-        with trio.move_on_after(PREPARE_S_MAX) as scope:
+        with trio.move_on_after(PREPARE_TIMEOUT_S) as scope:
             prepared_write = await self._store.prepare(request.monitors)
         if scope.cancelled_caught:
             raise SourceError(
-                f"reading the current list from etcd took longer than {PREPARE_S_MAX:g} s"
+                f"reading the current list from etcd took longer than {PREPARE_TIMEOUT_S:g} s"
             )
         if prepared_write is None or self._gate.token_refusal(token) is not None:
             return False
         start_mono = self._clock.now().mono
         with self._gate.write_scope(token, SEND_S_MAX):
             await prepared_write.send()
-            self._observe_s(self._clock.now().mono - start_mono)
+            self._observe_duration_s(self._clock.now().mono - start_mono)
             log.info("the agents' list of health checks was written to etcd")
             return True
         raise SourceError("the write was interrupted, so etcd may or may not have the new list")

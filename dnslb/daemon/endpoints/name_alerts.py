@@ -20,7 +20,7 @@ REFUSALS_MAX = 50
 _TEXT_CHARS_MAX = 400
 
 
-def unread_problem(
+def unreadable_problem(
     source_key: str, problem: SourceProblem, stored_targets: DiscoveredTargets
 ) -> SourceProblem:
     """Add to the reason that a source cannot be read what this means for its names."""

@@ -48,7 +48,7 @@ ReleasedRRsets = Mapping[RRsetKey, ReleasedRRset] | None
 
 
 @dataclass(slots=True)
-class _Usage:
+class _NameUsage:
     """What one name needs."""
 
     name: str
@@ -77,7 +77,7 @@ class _Usage:
             self.add_check(target.published, longest, *texts)
 
 
-class Capacity:
+class NameCapacity:
     """The room that is left for declarations, given the stored ones in ``stored_targets``.
 
     Half of a ConfigMap is for the declared and ``released`` names below the tables' domains.
@@ -97,7 +97,7 @@ class Capacity:
     def reserve(self, name: str, before: Declarations, after: Declarations) -> str:
         """Take the room for a name's new declarations; see `name_admission.ReserveCapacity`."""
         if not self._is_counted:
-            self._count_everything()
+            self._compute_usage()
         old_usage, new_usage = self._declared_usage(name, before), self._declared_usage(name, after)
         sources = {declaration.source for declaration in after}
         limit = address_limit(source_key for source_key, id_ in self._ids.items() if id_ in sources)
@@ -121,11 +121,11 @@ class Capacity:
         self._count(old_usage, 1)
         return f"with it, {reason}"
 
-    def _count_everything(self) -> None:
+    def _compute_usage(self) -> None:
         self._is_counted, settings = True, self._settings
         monitors = list(settings.anchors)
         for lb in (*settings.loadbalancers, *settings.templates):
-            usage = _Usage(lb.name)
+            usage = _NameUsage(lb.name)
             for endpoint in lb.endpoints:
                 usage.add_check(endpoint.address, endpoint.monitor, endpoint.address)
             for source in lb.sources:
@@ -140,10 +140,10 @@ class Capacity:
         for (name, _), rrset in (self._released or {}).items():
             if table_of(name, settings.name_tables):
                 size = _RRSETS_BYTES + _ADDRESS_BYTES * len(rrset.addresses)
-                self._count(_Usage(name, state_bytes=size, texts={name, *rrset.addresses}), 1)
+                self._count(_NameUsage(name, state_bytes=size, texts={name, *rrset.addresses}), 1)
 
-    def _declared_usage(self, name: str, declarations: Declarations) -> _Usage:
-        usage, table = _Usage(name), table_of(name, self._settings.name_tables)
+    def _declared_usage(self, name: str, declarations: Declarations) -> _NameUsage:
+        usage, table = _NameUsage(name), table_of(name, self._settings.name_tables)
         templates = table.templates if table and declarations else ()
         # An object without a path may be checked with another object's.
         base_path = max((declaration.path for declaration in declarations), key=len, default="")
@@ -161,7 +161,7 @@ class Capacity:
         usage.state_bytes += len(templates) * (_RRSETS_BYTES + _ADDRESS_BYTES * len(usage.checks))
         return usage
 
-    def _count(self, usage: _Usage, sign: int) -> None:
+    def _count(self, usage: _NameUsage, sign: int) -> None:
         """Add a name's usage to the totals, or subtract it if ``sign`` is -1."""
         self.endpoints += sign * usage.checks.total()
         self.list_bytes += sign * usage.list_bytes

@@ -19,7 +19,7 @@ from dnslb.daemon.endpoints.kubernetes_discovery.advice import SourceProblem
 from dnslb.daemon.endpoints.name_alerts import Problems
 from dnslb.daemon.endpoints.name_capacity import ReleasedRRsets
 from dnslb.daemon.endpoints.name_reader import NameReader
-from dnslb.daemon.endpoints.name_sources import POLL_S, HostLookup, NameSource
+from dnslb.daemon.endpoints.name_sources import POLL_INTERVAL_S, HostLookup, NameSource
 from dnslb.model.balancers.discovered_names import DECLARED, table_of
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, Target
 from dnslb.model.state.decision_settings import Settings
@@ -29,7 +29,7 @@ from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigChoice
 from dnslb.net.watchable import Watchable
 from dnslb.ports import Alerts
 
-BATCH_S = 0.2
+BATCH_INTERVAL_S = 0.2
 """The shortest interval between two admissions, which batches changes."""
 STORE_S_MAX = 15.0
 _Follower = NameSource | HostLookup
@@ -110,12 +110,12 @@ class NameDiscovery:
                 self._report(dict(unstored))
             if reader.readable_sources != readable_sources:
                 self._report_readable(readable_sources := reader.readable_sources)
-            _update_tasks(nursery, task_scopes, reader.followers)
+            _update_tasks(nursery, task_scopes, reader.watchers)
             is_overdue = now_mono >= overdue_mono
             self._alert(reader.problems | (_unstored_problem(len(unstored)) if is_overdue else {}))
             self.is_settled.set(reader.has_all_responses and (is_overdue or not unstored))
-            with trio.move_on_after(POLL_S if unstored else math.inf):
-                await trio.sleep(BATCH_S)
+            with trio.move_on_after(POLL_INTERVAL_S if unstored else math.inf):
+                await trio.sleep(BATCH_INTERVAL_S)
                 await self._changes.wait_changed(revision)
 
     def _alert(self, problems: Problems) -> None:

@@ -9,11 +9,11 @@ from itertools import chain
 import trio
 
 from dnslb.api.alert_kinds import Kind
-from dnslb.config.tables.kubernetes_source import K8S, read_place
+from dnslb.config.tables.kubernetes_source import K8S, parse_url
 from dnslb.daemon.endpoints.kubernetes_discovery.advice import SourceProblem
 from dnslb.daemon.endpoints.kubernetes_discovery.objects import is_published
-from dnslb.daemon.endpoints.name_alerts import Problems, refusal_problems, unread_problem
-from dnslb.daemon.endpoints.name_capacity import Capacity, ReleasedRRsets
+from dnslb.daemon.endpoints.name_alerts import Problems, refusal_problems, unreadable_problem
+from dnslb.daemon.endpoints.name_capacity import NameCapacity, ReleasedRRsets
 from dnslb.daemon.endpoints.name_sources import HostLookup, NameSource, open_source
 from dnslb.model.balancers.discovered_names import (
     DECLARED,
@@ -36,7 +36,7 @@ LOOKUPS_MAX = 20
 
 
 class NameReader:
-    """Turns what the sources list into the names to store. Its caller runs the `followers`."""
+    """Turns what the sources list into the names to store. Its caller runs the `watchers`."""
 
     def __init__(
         self,
@@ -59,7 +59,7 @@ class NameReader:
         self.readable_sources: tuple[str, ...] = ()
 
     @property
-    def followers(self) -> list[NameSource | HostLookup]:
+    def watchers(self) -> list[NameSource | HostLookup]:
         """The sources and lookups that the last `read` needed."""
         return [*self._sources.values(), *self._lookups.values()]
 
@@ -75,7 +75,7 @@ class NameReader:
         self._update_lookups(tables, readings, stored_targets)
         self.problems, refusals = {}, {}
         changes: dict[str, tuple[Target, ...]] = {}
-        reserve = Capacity(settings, stored_targets, released).reserve
+        reserve = NameCapacity(settings, stored_targets, released).reserve
         for table in tables:
             declarations = _stored_declarations(table, tables, stored_targets)
             declarers = {
@@ -83,7 +83,7 @@ class NameReader:
                 for key in table.places
                 if key in readings
             }
-            result = admit(table, tables, declarations, declarers, settings.plain_names, reserve)
+            result = admit(table, tables, declarations, declarers, settings.dns_names, reserve)
             changes |= _changes_between(declarations, result.names)
             earlier = self._refusals.get(table.domain, ())
             unread = set(table.places).difference(readings)
@@ -97,7 +97,7 @@ class NameReader:
         """Add the sources' problems, and update `readable_sources` and `has_all_responses`."""
         for key, source in self._sources.items():
             if problem := source.problem:
-                problem = problem if key in read_keys else unread_problem(key, problem, targets)
+                problem = problem if key in read_keys else unreadable_problem(key, problem, targets)
                 self.problems[Kind.ENDPOINTS_FROM, _subject(key)] = problem
         is_resolved = all(lookup.problem is not None for lookup in self._lookups.values())
         self.readable_sources = tuple(read_keys) if is_resolved else ()
@@ -171,7 +171,7 @@ def _changes_between(
 
 def _addresses_to_publish(lookup: HostLookup, key: str) -> tuple[list[str], str | None]:
     """Return a host name's addresses that a source publishes, and any problem as a predicate."""
-    source = read_place(key) if key.startswith(K8S) else None
+    source = parse_url(key) if key.startswith(K8S) else None
     hosts = [host for host in lookup.addresses if source is None or is_published(source, host)]
     if source and lookup.addresses and not (hosts or lookup.problem):
         return hosts, f"has no address for publish={source.publish}"
@@ -208,7 +208,7 @@ async def read_names_once(
     reader, done = NameReader(Clock(), resolver, kubeconfigs), set[object]()
     while True:
         declarations = reader.read(settings, {}, released)
-        if not (batch := [follower for follower in reader.followers if follower not in done]):
+        if not (batch := [follower for follower in reader.watchers if follower not in done]):
             return declarations, list(reader.problems.values())
         done.update(batch)
         async with trio.open_nursery() as nursery:

@@ -7,23 +7,23 @@ from functools import partial
 
 import trio
 
-from dnslb.config.tables.kubernetes_source import ALL_NAMESPACES, K8S, read_place
+from dnslb.config.tables.kubernetes_source import ALL_NAMESPACES, K8S, parse_url
 from dnslb.daemon.endpoints.kubernetes_discovery.advice import SourceProblem
 from dnslb.daemon.endpoints.kubernetes_discovery.declaring_objects import read_object, with_targets
 from dnslb.daemon.endpoints.kubernetes_discovery.watch import ObjectWatch
-from dnslb.daemon.endpoints.target_file import FIX_STEP, TargetFile, read_names
+from dnslb.daemon.endpoints.target_file import FIX_ADVICE, TargetFile, read_names
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.name_admission import DeclaringObject
 from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import RecordTracker, Resolver
 from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigChoice
 
-POLL_S = 1.0
-_JSON_POLL_S = 0.5
+POLL_INTERVAL_S = 1.0
+_JSON_POLL_INTERVAL_S = 0.5
 """The interval for a JSON file, which is invalid until its writer has finished."""
 
 
-class KubernetesNames:
+class KubernetesNameSource:
     """The Ingresses of a source, or its HTTPRoutes and the Gateways of the whole cluster.
 
     Gateways are usually in another namespace than their routes, and lack their labels. Watching
@@ -33,7 +33,7 @@ class KubernetesNames:
     def __init__(
         self, source_key: str, kubeconfigs: KubeconfigChoice, on_change: Callable[[], None]
     ) -> None:
-        kinds = [source := read_place(source_key)]
+        kinds = [source := parse_url(source_key)]
         if source.resource == "httproutes":
             kinds += [source._replace(resource="gateways", namespace=ALL_NAMESPACES, selector="")]
         self._watches = [
@@ -69,7 +69,7 @@ class FileNames:
     def __init__(self, path: str, on_change: Callable[[], None]) -> None:
         is_json = path.endswith(".json")
         self._file = TargetFile(path, read_names, detects_truncation=is_json)
-        self._poll_s = _JSON_POLL_S if is_json else POLL_S
+        self._poll_s = _JSON_POLL_INTERVAL_S if is_json else POLL_INTERVAL_S
         self._on_change = on_change
         self.objects: Sequence[DeclaringObject] | None = None
         # Why `objects` is None, or else a flaw that does not prevent their use.
@@ -89,20 +89,20 @@ class FileNames:
             objects = await self._file.targets()
             problem = self._file.warning
         except InvalidValue as error:
-            objects, problem = None, SourceProblem(str(error), FIX_STEP)
+            objects, problem = None, SourceProblem(str(error), FIX_ADVICE)
         if (objects, problem) != (self.objects, self.problem):
             self.objects, self.problem = objects, problem
             self._on_change()
 
 
-NameSource = KubernetesNames | FileNames
+NameSource = KubernetesNameSource | FileNames
 
 
 def open_source(
     source_key: str, kubeconfigs: KubeconfigChoice, on_change: Callable[[], None]
 ) -> NameSource:
     if source_key.startswith(K8S):
-        return KubernetesNames(source_key, kubeconfigs, on_change)
+        return KubernetesNameSource(source_key, kubeconfigs, on_change)
     return FileNames(source_key, on_change)
 
 
@@ -130,7 +130,7 @@ class HostLookup:
     async def run(self) -> None:
         while True:
             await self.read_once()
-            await trio.sleep(max(self._tracker.due_mono - self._clock.now().mono, POLL_S))
+            await trio.sleep(max(self._tracker.due_mono - self._clock.now().mono, POLL_INTERVAL_S))
 
     async def read_once(self) -> None:
         async with self._limiter:

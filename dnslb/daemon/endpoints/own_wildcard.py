@@ -17,7 +17,7 @@ from dnslb.net.dns.name_watcher import LookupFailed, Resolver
 
 Origin = Literal["wildcard", "other", "unclear"]
 """What answers for a host name."""
-RECHECK_S = 10.0
+RECHECK_INTERVAL_S = 10.0
 _UNUSED_LABEL = "dnslb-wildcard-test"
 STEP = (
     "give that host name address records of its own, or list the servers' addresses in endpoints "
@@ -33,7 +33,7 @@ def covering_wildcard(host: str, names: Iterable[str]) -> str | None:
 
 
 class WildcardTest:
-    """Tests, at most every `RECHECK_S`, whether ``wildcard`` is what answers for ``host``."""
+    """Tests, at most every `RECHECK_INTERVAL_S`, whether ``wildcard`` is what answers for ``host``."""
 
     def __init__(self, host: str, wildcard: str, resolver: Resolver, clock: Clock) -> None:
         self.wildcard = wildcard
@@ -47,7 +47,7 @@ class WildcardTest:
     async def refresh(self) -> None:
         if self._clock.now().mono >= self._due_mono:
             self.origin = await self._test()
-            self._due_mono = self._clock.now().mono + RECHECK_S
+            self._due_mono = self._clock.now().mono + RECHECK_INTERVAL_S
 
     @property
     def problem(self) -> str:

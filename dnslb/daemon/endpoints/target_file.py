@@ -16,20 +16,20 @@ from dnslb.model.balancers.name_admission import DeclaringObject
 from dnslb.net.system.file_io_timeouts import FILE_S_MAX, BackgroundCall
 
 if TYPE_CHECKING:
-    from dnslb.config.file_sd.labels import TargetWarning, Warn
+    from dnslb.config.file_sd.labels import TargetWarning, WarnCallback
 
-FIX_STEP = "fix the file; it is reread automatically"
+FIX_ADVICE = "fix the file; it is reread automatically"
 T = TypeVar("T")
 V = TypeVar("V")
 
 
-def read_endpoints(path: str, warn: Warn) -> tuple[ListedTarget, ...]:
+def read_endpoints(path: str, warn: WarnCallback) -> tuple[ListedTarget, ...]:
     from dnslb.config.file_sd.targets import read_targets  # noqa: PLC0415 - YAML takes 1 MB
 
     return read_targets(path, warn)
 
 
-def read_names(path: str, warn: Warn) -> tuple[DeclaringObject, ...]:
+def read_names(path: str, warn: WarnCallback) -> tuple[DeclaringObject, ...]:
     from dnslb.config.file_sd.targets import read_declarations  # noqa: PLC0415 - YAML takes 1 MB
 
     return read_declarations(path, warn)
@@ -46,7 +46,7 @@ class TargetFile(Generic[V]):
     def __init__(
         self,
         path: str,
-        read_entries: Callable[[str, Warn], tuple[V, ...]],
+        read_entries: Callable[[str, WarnCallback], tuple[V, ...]],
         *,
         detects_truncation: bool = False,
     ) -> None:

@@ -11,7 +11,7 @@ from collections.abc import Container, Mapping
 from random import Random
 
 from dnslb.daemon.handover.context import HandoverContext
-from dnslb.daemon.handover.provider_probe import RECENT_S
+from dnslb.daemon.handover.provider_probe import PROBE_AGE_S_MAX
 from dnslb.election.interfaces import Successors
 from dnslb.errors import CommandRefused
 from dnslb.model.balancers.discovered_names import template_name
@@ -19,7 +19,7 @@ from dnslb.model.election.successor_probe_messages import ProbeRequest, ProbeTar
 from dnslb.model.views.status import ConfigView
 from dnslb.net.clock import mono_s
 
-SEARCH_EVERY_S = 5.0
+SEARCH_INTERVAL_S = 5.0
 
 
 class ActiveConfigHandover:
@@ -42,7 +42,7 @@ class ActiveConfigHandover:
         config = context.wanted_config()
         if config is None or config.term == self._tried_term or mono_s() < self._due_mono:
             return
-        self._due_mono = mono_s() + SEARCH_EVERY_S
+        self._due_mono = mono_s() + SEARCH_INTERVAL_S
         targets = self._targets(config.active, read)
         minimum = max(sum(provider not in unreachable for provider in targets), 1)
         # Only a member that has this digest, and could lead now, runs the probes.
@@ -77,7 +77,7 @@ class ActiveConfigHandover:
         by_provider = {settings.provider_of(name).name: name for name in names}
         return {
             provider: ProbeTarget(
-                name, RECENT_S, read.get(provider, ProbeTarget(name)).calls, is_stalled=True
+                name, PROBE_AGE_S_MAX, read.get(provider, ProbeTarget(name)).calls, is_stalled=True
             )
             for provider, name in by_provider.items()
         }

@@ -39,7 +39,7 @@ class HandoverContext:
     """Returns None unless this leader should give way to a member with the active configuration."""
 
 
-def unreachable(errors: Mapping[str, str]) -> str:
+def error_text(errors: Mapping[str, str]) -> str:
     """Return a clause that names each unreachable provider and its error.
 
     A sole provider is not named.

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 
 import trio
 
-from dnslb.daemon.handover.context import HandoverContext, unreachable
+from dnslb.daemon.handover.context import HandoverContext, error_text
 from dnslb.daemon.handover.provider_probe import ProviderProbes
 from dnslb.model.election.successor_probe_messages import (
     PROVIDER_UNREACHABLE,
@@ -23,11 +23,11 @@ from dnslb.model.views.status import AlertFacts
 from dnslb.net.clock import mono_s, next_tick
 
 TICK_S = 1.0
-RECHECK_S = 15.0
+RECHECK_INTERVAL_S = 15.0
 """The interval at which a former leader probes the provider that it could not reach."""
-STALLED_S = 600.0
+STALL_EXPIRY_S = 600.0
 """How long a former leader assumes that its writes would still hang, which no probe can show."""
-INHERIT_S = 30.0
+INHERIT_WINDOW_S = 30.0
 """If a member becomes leader within this many seconds of passing the old leader's probe request, it
 assumes that the leadership was handed over to it.
 """
@@ -57,21 +57,21 @@ class Follower:
         If the previous leader may have handed over to this member, return how many other handovers
         happened recently. Otherwise return None.
         """
-        recheck_mono = mono_s() + RECHECK_S
+        recheck_mono = mono_s() + RECHECK_INTERVAL_S
         while not self._context.is_leader():
             await trio.sleep_until(next_tick(TICK_S))
             if is_due := mono_s() >= recheck_mono:
-                recheck_mono = mono_s() + RECHECK_S
+                recheck_mono = mono_s() + RECHECK_INTERVAL_S
             for provider, (target, _) in list(self._unreachable.items()):
                 probe = self._probes.get(provider)
-                since_mono = self._handed_over_mono + (STALLED_S if target.is_stalled else 0.0)
+                since_mono = self._handed_over_mono + (STALL_EXPIRY_S if target.is_stalled else 0.0)
                 if probe is None or probe.reached_mono > since_mono:
                     del self._unreachable[provider]
                     self._update_alert()
                 elif is_due:
                     probe.start(target)
         requested_mono, self._requested_mono = self._requested_mono, -math.inf
-        return self._handover_count if mono_s() - requested_mono < INHERIT_S else None
+        return self._handover_count if mono_s() - requested_mono < INHERIT_WINDOW_S else None
 
     def clear_alert(self) -> bool:
         """Clear the follower's alert, since a leader has its own; return whether it was firing."""
@@ -142,11 +142,11 @@ class Follower:
         if not self._unreachable:
             alerts.clear(PROVIDER_UNREACHABLE, instance)
             return
-        cause = unreachable({provider: error for provider, (_, error) in self._unreachable.items()})
+        cause = error_text({provider: error for provider, (_, error) in self._unreachable.items()})
         servers = (self._unreachable_servers[provider] for provider in self._unreachable)
         until = f"when {instance} can reach the provider again"
         if any(target.is_stalled for target, _ in self._unreachable.values()):
-            until = f"after {STALLED_S / 60:g} min, since only the leader can test a write"
+            until = f"after {STALL_EXPIRY_S / 60:g} min, since only the leader can test a write"
         alerts.put(
             "warning",
             PROVIDER_UNREACHABLE,

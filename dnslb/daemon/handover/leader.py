@@ -18,7 +18,7 @@ from random import Random
 import trio
 
 from dnslb.daemon.handover.active_config import ActiveConfigHandover
-from dnslb.daemon.handover.context import HandoverContext, unreachable
+from dnslb.daemon.handover.context import HandoverContext, error_text
 from dnslb.daemon.handover.follower import TICK_S, Follower
 from dnslb.daemon.handover.provider_probe import ProviderProbe, ProviderProbes
 from dnslb.daemon.handover.unanswered_calls import UnansweredCalls
@@ -35,14 +35,14 @@ from dnslb.election.provider_outage_handover import HandoverPolicy
 from dnslb.errors import CommandRefused
 from dnslb.model.dns.records import Failure, WriteReceipt, ZoneReading
 from dnslb.model.election.successor_probe_messages import (
-    ROUND_S,
+    PROBE_TIMEOUT_S,
     ProbeReply,
     ProbeRequest,
     ProbeTarget,
 )
 from dnslb.net.clock import mono_s
 
-POLL_S = 2.0
+PROBE_INTERVAL_S = 2.0
 """The shortest time between a response of a provider and the next probe."""
 HANGS_S = 2.0
 """A write counts as hung once it has taken this long and twice as long as the previous one."""
@@ -192,7 +192,7 @@ class Handover:
         due_providers = {*self._policy.outages, *self._unanswered_calls.stalled_providers(now)}
         for provider, bundle in self._context.bundles.items():
             probe = self._probes.get(provider)
-            is_quiet = probe is not None and now - probe.reached_mono >= POLL_S
+            is_quiet = probe is not None and now - probe.reached_mono >= PROBE_INTERVAL_S
             if is_quiet and (
                 bundle.is_watched or provider in self._unresponsive_providers | hung_providers
             ):
@@ -224,7 +224,7 @@ class Handover:
         async with trio.open_nursery() as nursery:
             if policy.outages and not policy.is_backing_off(start_mono):
                 nursery.start_soon(self._probe_providers, targets)
-            with trio.move_on_at(start_mono + ROUND_S):
+            with trio.move_on_at(start_mono + PROBE_TIMEOUT_S):
                 for probe in probes.values():
                     await probe.wait()
                 if policy.outages or any(probe.error for probe in probes.values()):
@@ -272,13 +272,13 @@ class Handover:
         self._replies = await self._successors.request_probes(request)
 
     async def _hand_over(self, member: str, targets: Mapping[str, ProbeTarget]) -> None:
-        probes = self._probes.of(sorted(self._policy.lost_providers(mono_s())))
+        probes = self._probes.of(sorted(self._policy.failed_providers(mono_s())))
         errors = {provider: probe.error or "no response" for provider, probe in probes.items()}
         servers = {provider: probe.unreachable_server for provider, probe in probes.items()}
         for provider, failure in self._unanswered_calls.stalled_providers(mono_s()).items():
             if provider in probes:
                 errors[provider], servers[provider] = failure.sentence, failure.silent_server
-        instance, msg = self._context.instance_id, unreachable(errors)
+        instance, msg = self._context.instance_id, error_text(errors)
         self._policy.record_attempt(member, mono_s())
         try:
             successor = await self._successors.hand_over(member)

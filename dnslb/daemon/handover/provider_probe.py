@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 import trio
 
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
-from dnslb.daemon.publish.zone_worker import READ_S_MAX
+from dnslb.daemon.publish.zone_worker import READ_TIMEOUT_S
 from dnslb.election.provider_outage_handover import SUCCESSES_MAX
 from dnslb.errors import ProviderError, ProviderRefusal, ProviderTemporary
 from dnslb.model.dns.rate_limit import Cost, RoutineBudget
@@ -17,11 +17,11 @@ from dnslb.model.election.successor_probe_messages import ProbeTarget
 from dnslb.net.clock import mono_s
 from dnslb.net.watchable import Watchable
 
-RECENT_S = 10.0
+PROBE_AGE_S_MAX = 10.0
 """A member can receive the leadership only if it has successfully probed the provider within this
 many seconds.
 """
-REFUSED_S = 30.0
+REFUSAL_BACKOFF_S = 30.0
 """The pause after a refusal by a hosted service, which may lock an account that keeps trying."""
 _CONCURRENCY_MAX = 4
 
@@ -80,9 +80,9 @@ class ProviderProbe:
     def count_successes(self, since_mono: float) -> int:
         """Return the number of consecutive successful probes that began after ``since_mono``.
 
-        Returns 0 if the last success is older than `RECENT_S`.
+        Returns 0 if the last success is older than `PROBE_AGE_S_MAX`.
         """
-        if mono_s() - self._succeeded_mono > RECENT_S:
+        if mono_s() - self._succeeded_mono > PROBE_AGE_S_MAX:
             return 0
         return sum(start_mono >= since_mono for start_mono in self._success_times)
 
@@ -112,11 +112,11 @@ class ProviderProbe:
             return
         self.error, self.unreachable_server = str(error), error.silent_server
         if isinstance(error, ProviderRefusal) and not self.bundle.is_watched:
-            self._not_before_mono = mono_s() + REFUSED_S
+            self._not_before_mono = mono_s() + REFUSAL_BACKOFF_S
 
     async def _read(self, name: str) -> None:
         bundle = self.bundle
-        with trio.move_on_after(READ_S_MAX):
+        with trio.move_on_after(READ_TIMEOUT_S):
             zone = await bundle.provider.find_zone(name)
             if zone is None:
                 raise ProviderRefusal(f"the provider has no zone for {name}")
@@ -129,7 +129,7 @@ class ProviderProbe:
             else:
                 await bundle.provider.read(zone, frozenset())
             return
-        raise ProviderTemporary(f"no response within {READ_S_MAX:g} s")
+        raise ProviderTemporary(f"no response within {READ_TIMEOUT_S:g} s")
 
 
 class ProviderProbes:

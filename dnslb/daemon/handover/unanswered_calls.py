@@ -10,14 +10,14 @@ from dataclasses import dataclass
 
 from dnslb.model.dns.records import Failure
 
-SPACING_S = 8.0
+FAILURE_SPACING_S_MIN = 8.0
 """Calls must fail at least this far apart, so that one incident in many zones counts once."""
 STREAK_EXPIRY_S = 120.0
 """How long an unanswered call counts. This is longer than a retry delay plus a timeout."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Streak:
+class _NoResponseStreak:
     first_mono: float
     last_mono: float
     failure: Failure
@@ -28,15 +28,15 @@ class UnansweredCalls:
     """The current streak of calls without a response, for each provider."""
 
     def __init__(self) -> None:
-        self._streaks: dict[str, _Streak] = {}
+        self._streaks: dict[str, _NoResponseStreak] = {}
 
     def record(self, provider: str, failure: Failure, mono: float, *, is_write: bool) -> None:
         """Record a call that got no response."""
         streak = self._streaks.get(provider)
         if streak is None or mono - streak.last_mono > STREAK_EXPIRY_S:
-            streak = _Streak(mono, mono, failure, False)
+            streak = _NoResponseStreak(mono, mono, failure, False)
         has_write = is_write or streak.has_write
-        self._streaks[provider] = _Streak(streak.first_mono, mono, failure, has_write)
+        self._streaks[provider] = _NoResponseStreak(streak.first_mono, mono, failure, has_write)
 
     def end_streak(self, provider: str, *, only_reads: bool = False) -> None:
         """End the provider's streak; with ``only_reads``, only if no write is part of it."""
@@ -49,6 +49,6 @@ class UnansweredCalls:
         return {
             provider: streak.failure
             for provider, streak in self._streaks.items()
-            if streak.last_mono - streak.first_mono >= SPACING_S
+            if streak.last_mono - streak.first_mono >= FAILURE_SPACING_S_MIN
             and mono - streak.last_mono <= STREAK_EXPIRY_S
         }

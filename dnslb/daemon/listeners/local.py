@@ -11,7 +11,7 @@ from dnslb import __version__
 from dnslb.config.config import Config
 from dnslb.control.handlers import ControlHandlers
 from dnslb.control.metrics.families import Counters
-from dnslb.control.metrics.server import LIMITS as METRICS_LIMITS
+from dnslb.control.metrics.server import HTTP_LIMITS as METRICS_LIMITS
 from dnslb.control.serializers import InstanceInfo
 from dnslb.control.server import ControlServer
 from dnslb.net.clock import Clock

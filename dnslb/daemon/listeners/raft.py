@@ -28,7 +28,7 @@ AcceptPeer = Callable[[trio.abc.Stream, bytes], Awaitable[None]]
 """Serves a connection opened by another member, given the bytes that were already read from it."""
 
 LISTENER = "raft"
-WARN_AGAIN_S = 3600.0
+WARNING_INTERVAL_S = 3600.0
 WARNINGS_KEPT_MAX = 256
 _RAFTADMIN_HINT = "; instead of the Go raftadmin, use the raftadmin that is installed with dnslb"
 
@@ -126,7 +126,7 @@ class RaftListener:
 
     def _is_new(self, key: tuple[object, str]) -> bool:
         now = mono_s()
-        if now - self._logged_at.get(key, -WARN_AGAIN_S) < WARN_AGAIN_S:
+        if now - self._logged_at.get(key, -WARNING_INTERVAL_S) < WARNING_INTERVAL_S:
             return False
         if len(self._logged_at) >= WARNINGS_KEPT_MAX:
             del self._logged_at[next(iter(self._logged_at))]

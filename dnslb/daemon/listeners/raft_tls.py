@@ -33,7 +33,7 @@ log = logging.getLogger("dnslb.daemon.listeners")
 Dial = Callable[[str], Awaitable[trio.abc.Stream]]
 """Opens a stream to ``host:port``; raises OSError or trio.BrokenResourceError."""
 
-CHECK_S, RECHECK_S = 60.0, 1.0
+CHECK_S, RECHECK_INTERVAL_S = 60.0, 1.0
 EXPIRY_WARNING_S = 30 * 86_400.0
 EXPIRY_WARNING_SHARE = 0.2
 """The expiry warning is raised only when less than this fraction of a certificate's lifetime is
@@ -101,7 +101,7 @@ class RaftTls:
         while True:
             self.check_certificate(alerts, wall_s())
             is_reloading = self.server is not None and self.server.is_reloading
-            await trio.sleep(RECHECK_S if is_reloading else CHECK_S)
+            await trio.sleep(RECHECK_INTERVAL_S if is_reloading else CHECK_S)
 
     def check_certificate(self, alerts: Alerts, now_wall: float) -> None:
         """Check this member's certificate files once, and raise or clear their alerts."""
@@ -169,15 +169,15 @@ def _validity_alert(cert: OwnCertificate, now_wall: float) -> tuple[Severity, st
     """Return the severity and text of an alert if the certificate is expired, not yet valid or
     expiring soon.
     """
-    end, start = to_time(cert.ends_wall), to_time(cert.begins_wall)
-    warning_s = min(EXPIRY_WARNING_S, EXPIRY_WARNING_SHARE * (cert.ends_wall - cert.begins_wall))
-    if cert.ends_wall <= now_wall:
+    end, start = to_time(cert.expires_wall), to_time(cert.begins_wall)
+    warning_s = min(EXPIRY_WARNING_S, EXPIRY_WARNING_SHARE * (cert.expires_wall - cert.begins_wall))
+    if cert.expires_wall <= now_wall:
         return "critical", f"this member's certificate expired at {end}: other members reject it"
     if cert.begins_wall > now_wall:
         return "critical", (
             f"this member's certificate is not valid before {start}, so other members reject it"
         )
-    if cert.ends_wall <= now_wall + warning_s:
+    if cert.expires_wall <= now_wall + warning_s:
         return "warning", (
             f"this member's certificate expires at {end}; after that, other members will reject it"
         )

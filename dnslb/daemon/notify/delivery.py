@@ -33,7 +33,7 @@ from dnslb.errors import ConfigError, InvalidValue
 from dnslb.model.sanitize_text import printable
 from dnslb.net.http.client import ClientResponse, HttpClient, HttpFailure, ResponseTimeout
 from dnslb.net.http.proxy import PROXY_VARIABLES, proxy_for
-from dnslb.net.system.subprocesses import run_command, without_secrets
+from dnslb.net.system.subprocesses import run_command, safe_environment
 from dnslb.net.tls import TlsFiles, client_context
 
 COMMAND_S_MAX = 30.0
@@ -94,9 +94,9 @@ class WebhookClient:
             request = client.build_request(method, self._url, headers=headers, content=content)
             return await client.send(request, s_max=RESPONSE_S_MAX, bytes_max=_RESPONSE_SHOWN_MAX)
         except HttpFailure as failure:
-            if failure.partial is None:
+            if failure.response is None:
                 raise
-            return failure.partial
+            return failure.response
         finally:
             await client.aclose()
 
@@ -167,15 +167,15 @@ class Delivery:
         old_config = self._config
         assert old_config.webhook is not None
         header_sources = tuple((name, value.source) for name, value in old_config.webhook_headers)
-        url = old_config.webhook.read_again()
+        url = old_config.webhook.reread()
         try:
             config = replace(
                 old_config,
                 webhook=url,
-                webhook_secret=old_config.webhook_secret and old_config.webhook_secret.read_again(),
+                webhook_secret=old_config.webhook_secret and old_config.webhook_secret.reread(),
                 webhook_headers=read_headers(header_sources, os.environ),
-                password=old_config.password and old_config.password.read_again(),
-                token=old_config.token and old_config.token.read_again(),
+                password=old_config.password and old_config.password.reread(),
+                token=old_config.token and old_config.token.reread(),
             )
             config = with_login(config, os.environ)
             _ = config.key
@@ -266,7 +266,7 @@ def _describe(message: Notification) -> list[str]:
 async def _run(
     command: Sequence[str], content: Mapping[str, object], body: bytes
 ) -> DeliveryFailure | None:
-    environment = without_secrets(os.environ)
+    environment = safe_environment(os.environ)
     environment |= {name: os.environ[name] for name in PROXY_VARIABLES if name in os.environ}
     for key in ("id", "message_id", "state", "severity", "summary"):
         environment[f"DNSLB_{key.upper()}"] = str(content[key]).replace("\0", "")

@@ -13,7 +13,7 @@ from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.views.status import ChangeView, Status
 
-BATCH_S = 5.0
+BATCH_WINDOW_S = 5.0
 """How long a change waits for others that can share its message."""
 INTERVAL_S_MIN = 30.0
 """The minimum interval between two messages, so that a flapping server does not flood a channel."""
@@ -86,7 +86,7 @@ class FailoverLog:
         start = self._batch_start
         if self._message is not None or start is None:
             return self._message
-        if now.mono < max(start.mono + BATCH_S, self._not_before_mono):
+        if now.mono < max(start.mono + BATCH_WINDOW_S, self._not_before_mono):
             return None
         subject = outage_subject("", "info", sorted(self._names))
         title = f"{join_words(sorted(self._counts))} ({subject})"

@@ -18,20 +18,20 @@ import trio
 from dnslb.api.alert_kinds import Kind
 from dnslb.config.syntax.value_parsing import Secret
 from dnslb.config.tables.notify import NotifyConfig
-from dnslb.daemon.observe.logs import file_of
+from dnslb.daemon.observe.logs import secret_file_of
 from dnslb.model.views.status import Status
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock, next_tick
-from dnslb.ports import Alerts, Watched
+from dnslb.ports import Alerts, Observable
 
 if TYPE_CHECKING:
     from dnslb.daemon.notify.delivery import DeliveryFailure
 
 INTERVAL_S = 60.0
-POLL_S = 1.0
+POLL_INTERVAL_S = 1.0
 RETRY_AFTER_BUG_S = 60.0
 FAILURE_KIND = Kind.HEARTBEAT_FAILED
-_BACKOFF = Backoff(first_s=10.0, max_s=INTERVAL_S)
+_BACKOFF = Backoff(initial_s=10.0, max_s=INTERVAL_S)
 """The backoff after a failed heartbeat.
 
 It starts at 10 s because Healthchecks.io accepts only five requests a minute.
@@ -55,7 +55,7 @@ class Heartbeat:
         self,
         config: NotifyConfig | None,
         clock: Clock,
-        status: Watched[Status],
+        status: Observable[Status],
         *,
         may_write: Callable[[], bool],
         wake: Callable[[], None],
@@ -83,7 +83,7 @@ class Heartbeat:
     async def run(self) -> None:
         """Send heartbeats until cancelled."""
         while True:
-            tick = next_tick(POLL_S)
+            tick = next_tick(POLL_INTERVAL_S)
             is_sooner = self._clock.now().mono < self._due_mono < tick
             await trio.sleep_until(self._due_mono if is_sooner else tick)
             try:
@@ -123,7 +123,7 @@ class Heartbeat:
             self._alerts.clear(FAILURE_KIND)
             return
         self._failures += 1
-        if (file := file_of(url)) is not None and await trio.to_thread.run_sync(file.renew):
+        if (file := secret_file_of(url)) is not None and await trio.to_thread.run_sync(file.renew):
             self._call = None
         delay_s = max(_BACKOFF.delay_s(self._failures, random.random()), failure.retry_after_s)
         self._due_mono = self._clock.now().mono + delay_s

@@ -33,9 +33,9 @@ RESOLVE_S = 60.0
 """How long an alert must stay absent before it counts as resolved."""
 GRACE_S = 120.0
 """The time allowed after startup or a leader change for all alerts to be detected again."""
-_EVIDENCE_MAX = 16
+_CAUSE_KEYS_MAX = 16
 _ENDED_NOTE = "This incident ended before it could be delivered; its resolution follows."
-_ESCALATION = ("warning", "critical")
+_SEVERITIES = ("warning", "critical")
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +67,7 @@ class Notification:
 class _Origins(NamedTuple):
     """The failures that existed when an effect of an outage began."""
 
-    spreading: frozenset[str]
+    active_origins: frozenset[str]
     """Its `Problem.origins`, until it first recovers."""
     addresses: frozenset[str]
 
@@ -120,14 +120,14 @@ class IncidentLog:
         """
         self._problems, self._updated_mono = problems, now.mono
         self._note_origins()
-        self._note_presence(now)
+        self._update_firing(now)
         self._expire(now)
         candidates = self._join_causes([key for key in problems if not is_ignored(key)], now)
         self._hold_down.sample({key: problems[key].severity for key in candidates}, now.mono)
         for key in sorted(candidates, key=lambda key: SEVERITIES.index(problems[key].severity)):
             if key in candidates and not self._hold_down.remaining_s(key, problems[key].severity):
-                group = [peer for peer in candidates if self._opens_with(key, peer, candidates)]
-                self._open(group, candidates[key], now)
+                group = [peer for peer in candidates if self._same_incident(key, peer, candidates)]
+                self._open_incident(group, candidates[key], now)
                 for grouped_key in group:
                     del candidates[grouped_key]
         self._unsent_problems = {
@@ -177,7 +177,7 @@ class IncidentLog:
         for wall in sorted(by_end_time, reverse=True):
             for alert in _display_alerts(by_end_time[wall]):
                 newer_alert = by_key.get((alert.kind, alert.subject))
-                if newer_alert is None or (newer_alert.severity, alert.severity) == _ESCALATION:
+                if newer_alert is None or (newer_alert.severity, alert.severity) == _SEVERITIES:
                     sentence = f"{alert.sentence} (as of {format_time(wall)})"
                     by_key[alert.kind, alert.subject] = alert._replace(sentence=sentence)
         alerts = list(by_key.values())
@@ -223,9 +223,9 @@ class IncidentLog:
                 self._origins[key] = _Origins(empty, addresses)
         for key in (members.keys() & old_origins.keys()) - self._problems.keys():
             # A site that has recovered is no longer failing gradually.
-            self._origins[key] = old_origins[key]._replace(spreading=empty)
+            self._origins[key] = old_origins[key]._replace(active_origins=empty)
 
-    def _note_presence(self, now: Now) -> None:
+    def _update_firing(self, now: Now) -> None:
         """Record which alerts of the incidents still fire, and which have ended."""
         members = self._members()
         effects = {key for problem in self._problems.values() for key in problem.effects}
@@ -256,7 +256,7 @@ class IncidentLog:
                 # A cause that has left the incident is notified again if it recurs.
                 problems = [self._problems[p[:2]] for p in open_entries if p[:2] in self._problems]
                 evidence = tuple(
-                    e for e in incident.evidence if any(e in p.evidence for p in problems)
+                    e for e in incident.evidence if any(e in p.cause_keys for p in problems)
                 )
                 self._incidents[incident.id] = replace(
                     incident, problems=open_entries, evidence=evidence
@@ -275,7 +275,7 @@ class IncidentLog:
                 continue
             incident = self._incidents[id_] if id_ else self._incident_of_cause(key, problem)
             is_overflowing = id_ is None and (key[0], MORE) in self._problems
-            if incident is None or (incident.severity, problem.severity) == _ESCALATION:
+            if incident is None or (incident.severity, problem.severity) == _SEVERITIES:
                 candidates[key] = incident.id if incident else None
             elif not (is_overflowing and self._is_counted(key, problem, incident)):
                 self._add(incident, [key], now)
@@ -286,7 +286,7 @@ class IncidentLog:
         # An obstacle is linked to only one of the names that it blocks, so that name must not join
         # by it while the others are notified.
         obstacles = {digest(*effect) for effect in problem.effects}
-        evidence = (problem.evidence - obstacles) | {digest(*key)}
+        evidence = (problem.cause_keys - obstacles) | {digest(*key)}
         for incident in [incident for incident in self._incidents.values() if incident.problems]:
             if self._is_counted(key, problem, incident) or self._is_same_outage(problem, incident):
                 return incident
@@ -301,7 +301,7 @@ class IncidentLog:
                 and ongoing & problem.effects
             ):
                 # Its notification could not name the obstacle, so send it again with this one.
-                kept_evidence = tuple(sorted(evidence))[:_EVIDENCE_MAX]
+                kept_evidence = tuple(sorted(evidence))[:_CAUSE_KEYS_MAX]
                 return replace(incident, evidence=kept_evidence, unsent=incident.unsent + 1)
         return None
 
@@ -324,7 +324,7 @@ class IncidentLog:
         peers = [
             k for k in keys if (p := self._problems.get(k)) and _same_key(p.alert, problem.alert)
         ]
-        if problem.origins <= {origin for k in peers for origin in self._origins[k].spreading}:
+        if problem.origins <= {origin for k in peers for origin in self._origins[k].active_origins}:
             return bool(peers)
         addresses = {address for k in peers for address in self._origins[k].addresses}
         return bool(problem.addresses) and problem.addresses <= addresses
@@ -341,14 +341,14 @@ class IncidentLog:
 
     # -------------------------------------------------------------------------------- new incidents
 
-    def _opens_with(self, due: Key, other: Key, waiting: Mapping[Key, str | None]) -> bool:
+    def _same_incident(self, due: Key, other: Key, waiting: Mapping[Key, str | None]) -> bool:
         """Return whether the problem ``other`` belongs to the incident that ``due`` opens.
 
         Critical problems that are waiting now all started within one hold-down. Warnings that start
         together share an incident only if they are of one kind, as after a reload.
         """
         trigger, problem = self._problems[due], self._problems[other]
-        if waiting[other] != waiting[due] or (trigger.severity, problem.severity) == _ESCALATION:
+        if waiting[other] != waiting[due] or (trigger.severity, problem.severity) == _SEVERITIES:
             return False
         if problem.severity == "critical":
             return True
@@ -362,7 +362,7 @@ class IncidentLog:
         criticals = (item for key in keys if (item := self._problems[key]).severity == "critical")
         return any(p.origins & warning.origins or not p.origins for p in criticals)
 
-    def _open(self, keys: Sequence[Key], escalated_id: str | None, now: Now) -> None:
+    def _open_incident(self, keys: Sequence[Key], escalated_id: str | None, now: Now) -> None:
         """Open an incident for ``keys``, or make the warning ``escalated_id`` critical."""
         alert = self._alerts_of(keys)[0]
         facts = alert.facts or NO_FACTS
@@ -370,12 +370,12 @@ class IncidentLog:
         old_incident = self._incidents.get(id_)
         old_problems = old_incident.problems if old_incident else ()
         if escalated_id:  # Warnings that only started together with this one leave its incident.
-            shown_keys = self._shown_with(keys)
+            shown_keys = self._problems_sharing_alerts(keys)
             old_problems = tuple(p for p in old_problems if p[:2] in shown_keys)
             self._unsent_problems.pop(id_, None)
         alerts = self._alerts_of(dict.fromkeys([*keys, *(p[:2] for p in old_problems)]))
-        others = sum(max((alert.facts or NO_FACTS).omitted, 1) for alert in alerts) - 1
-        evidence = {item for key in keys for item in self._problems[key].evidence}
+        others = sum(max((alert.facts or NO_FACTS).omitted_count, 1) for alert in alerts) - 1
+        evidence = {item for key in keys for item in self._problems[key].cause_keys}
         incident = Incident(
             id_,
             alert.severity,
@@ -388,12 +388,12 @@ class IncidentLog:
             kind=alert.kind,
             subject=facts.shown_subject or display_subject(alert.kind, alert.subject, facts.server),
             others=others,
-            evidence=tuple(sorted(evidence))[:_EVIDENCE_MAX],
+            evidence=tuple(sorted(evidence))[:_CAUSE_KEYS_MAX],
             unsent=1 + (old_incident.unsent if old_incident else 0),
         )
         self._add(incident, keys, now)
 
-    def _shown_with(self, keys: Iterable[Key]) -> set[Key]:
+    def _problems_sharing_alerts(self, keys: Iterable[Key]) -> set[Key]:
         """Return all problems that are shown by the same alerts as ``keys``."""
         alerts = self._alerts_of(keys)
         return {k for k, p in self._problems.items() if any(_same_key(p.alert, r) for r in alerts)}

@@ -33,18 +33,18 @@ from dnslb.model.state.stored_state import RecordIncidents, StateChange, StoredS
 from dnslb.model.views.status import SEVERITIES, Status
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock, next_tick
-from dnslb.ports import Alerts, Watched
+from dnslb.ports import Alerts, Observable
 
 if TYPE_CHECKING:
     from dnslb.daemon.notify.delivery import DeliveryFailure
 
 RETRY_AFTER_BUG_S = 60.0
 STORE_RETRY_S = 10.0
-TRIES_MAX = 30
+DELIVERY_ATTEMPTS_MAX = 30
 """The attempts to deliver a message that is not about an open incident: about two hours."""
 FAILURE_KIND = Kind.NOTIFY_FAILED
-_BACKOFF = Backoff(first_s=2.0, max_s=300.0)
-_PAGE_BACKOFF = Backoff(first_s=2.0, max_s=15.0)
+_BACKOFF = Backoff(initial_s=2.0, max_s=300.0)
+_PAGE_BACKOFF = Backoff(initial_s=2.0, max_s=15.0)
 
 # Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.daemon.notifier")
@@ -59,7 +59,7 @@ class Store(Protocol):
     async def propose(self, changes: tuple[StateChange, ...]) -> StoredState: ...
 
 
-class OwnStore(Store, Protocol):
+class LocalIncidentStore(Store, Protocol):
     """The store for the incidents that are local to an instance."""
 
     async def read(self) -> StoredState: ...
@@ -82,11 +82,11 @@ class AlertNotifier:
         self,
         config: Config,
         clock: Clock,
-        status: Watched[Status],
+        status: Observable[Status],
         coordinator: Coordinator,
         *,
         is_leader: Callable[[], bool],
-        own_store: OwnStore,
+        own_store: LocalIncidentStore,
         alerts: Alerts,
         record_event: EventRecorder,
         make_delivery: Callable[[NotifyConfig, str], Awaitable[Deliver]] | None = None,
@@ -102,7 +102,7 @@ class AlertNotifier:
         self._record_event = record_event
         self._make_delivery = make_delivery or _make_delivery
         self.incidents = IncidentTracker(
-            coordinator.own_alerts,
+            coordinator.local_alert_kinds,
             self._owner_id,
             lambda: coordinator.cluster.view().term,
             clock.now(),
@@ -242,9 +242,9 @@ class AlertNotifier:
             self._retries = {_key(item): self._retries.get(_key(item), _Retry()) for _, item in due}
             ready = [pair for pair in due if self._retries[_key(pair[1])].not_before_mono <= mono]
             if ready and mono >= self._not_before_mono:
-                await self._attempt_delivery(*min(ready, key=lambda pair: self._rank(pair[1])))
+                await self._attempt_delivery(*min(ready, key=lambda pair: self._sort_key(pair[1])))
 
-    def _rank(self, message: Notification) -> tuple[bool, int, int]:
+    def _sort_key(self, message: Notification) -> tuple[bool, int, int]:
         severity = SEVERITIES.index(message.incident.severity)
         return not _is_page(message), self._retries[_key(message)].failures, severity
 
@@ -253,7 +253,7 @@ class AlertNotifier:
         if await self._send(message):
             # The receiver works again, so the other messages need not wait for their backoff.
             self._retries = {key: _Retry(retry.failures) for key, retry in self._retries.items()}
-        elif _is_open(message) or failures < TRIES_MAX:
+        elif _is_open(message) or failures < DELIVERY_ATTEMPTS_MAX:
             backoff = _PAGE_BACKOFF if _is_page(message) else _BACKOFF
             delay_s = backoff.delay_s(failures, random.random())
             self._retries[_key(message)] = _Retry(failures, self._clock.now().mono + delay_s)

@@ -28,9 +28,9 @@ _SEPARATE_ZONES_MAX = 3
 _SEPARATE_AFTER_S = 60.0
 """A zone that still worked this long after another one had failed has a cause of its own."""
 UNLISTED_NAMES: Key = (Kind.ALL_DOWN, MORE)
-_WITH_HEALTHY_ADDRESS = ("verdict", "min-published", "recovery", "replacement")
+_HEALTHY_RULES = ("verdict", "min-published", "recovery", "replacement")
 """The selection rules of a name that is not down."""
-_QUOTES_PROVIDER = (Kind.ZONE_ERROR, Kind.ZONE_ERRORS, Kind.ZONE_UNKNOWN, Kind.FAILOVER_BLOCKED)
+_PROVIDER_KINDS = (Kind.ZONE_ERROR, Kind.ZONE_ERRORS, Kind.ZONE_UNKNOWN, Kind.FAILOVER_BLOCKED)
 
 
 class Problem(NamedTuple):
@@ -44,8 +44,8 @@ class Problem(NamedTuple):
     """The alert to show, with the highest severity of it and its consequences."""
     effects: frozenset[Key] = frozenset()
     """The alerts that are its consequences, or that it counts."""
-    evidence: frozenset[str] = frozenset()
-    """What shows that a problem with another key has the same cause; see `_evidence`."""
+    cause_keys: frozenset[str] = frozenset()
+    """What shows that a problem with another key has the same cause; see `_cause_keys`."""
     name: str = ""
     """For an effect of an outage, the load balancer."""
     origins: frozenset[str] = frozenset()
@@ -95,7 +95,7 @@ def problems_in(status: Status) -> dict[Key, Problem]:
             problem = problems.get(key_of(root))
             problem = problem or Problem(
                 root,
-                evidence=_evidence(root, status, separate_zones),
+                cause_keys=_cause_keys(root, status, separate_zones),
                 failed_wall=_latest_failure(status.loadbalancers.get(root.subject)),
             )
             if alert is not root:
@@ -108,7 +108,7 @@ def problems_in(status: Status) -> dict[Key, Problem]:
                         severity=worst_severity((problem.severity, alert.severity))
                     ),
                     effects=problem.effects | {key_of(alert)},
-                    evidence=problem.evidence | obstacles,
+                    cause_keys=problem.cause_keys | obstacles,
                 )
             problems[key_of(root)] = problem
     return (
@@ -178,7 +178,7 @@ def _with_roots(
         yield alert, roots.get(cause or "") or indirect_roots.get(cause or "") or alert
 
 
-def _evidence(alert: StatusAlert, status: Status, separate: Mapping[str, str]) -> frozenset[str]:
+def _cause_keys(alert: StatusAlert, status: Status, separate: Mapping[str, str]) -> frozenset[str]:
     """Return what identifies the cause of a provider's failure, whichever alert reports it.
 
     That is the server that does not respond, or the error of a refusal. Other errors vary between
@@ -191,7 +191,7 @@ def _evidence(alert: StatusAlert, status: Status, separate: Mapping[str, str]) -
         return frozenset({digest(facts.server)} if facts.server else ())
     view = status.loadbalancers.get(alert.subject)
     zone = status.zones.get(alert.subject) or status.zones.get((view and view.zone) or "")
-    if facts.is_refusal or alert.kind not in _QUOTES_PROVIDER or (zone and zone.name in separate):
+    if facts.is_refusal or alert.kind not in _PROVIDER_KINDS or (zone and zone.name in separate):
         return frozenset({digest(facts.provider_error)})
     provider = zone.provider if zone else provider
     return frozenset({digest(facts.provider_error), digest("provider", provider)})
@@ -208,7 +208,7 @@ def _outage_effect(
     origins = frozenset(entry.site or entry.address for entry in view.down_addresses)
     addresses = frozenset(entry.address for entry in view.down_addresses)
     # An override or a removal that takes the last healthy address out is a cause of its own.
-    removals = {f"{address} (removed)" for address in _last_served(view) - addresses}
+    removals = {f"{address} (removed)" for address in _last_selected_addresses(view) - addresses}
     failed_wall = view.history[-1].at_wall if removals else _latest_failure(view)
     return Problem(
         alert,
@@ -220,10 +220,10 @@ def _outage_effect(
     )
 
 
-def _last_served(view: LoadBalancerView) -> frozenset[str]:
+def _last_selected_addresses(view: LoadBalancerView) -> frozenset[str]:
     """Return the addresses that were selected just before a name went down, if it is down."""
     decisions = reversed(view.history) if view.state == "down" else ()
-    return frozenset(next((d.desired for d in decisions if d.rule in _WITH_HEALTHY_ADDRESS), ()))
+    return frozenset(next((d.desired for d in decisions if d.rule in _HEALTHY_RULES), ()))
 
 
 def _latest_failure(view: LoadBalancerView | None) -> float:

@@ -21,11 +21,11 @@ from dnslb.model.state.notified_incidents import Incident
 
 _NO_LEADER = (Kind.RAFT_NO_LEADER, Kind.KUBERNETES_STATE, Kind.LEASE_STUCK)
 """The kinds during which no term begins, so that the last one tells two incidents apart."""
-_NO_COMMON_TERM = (Kind.RAFT_SLOW, Kind.RESIGNED, Kind.LEASE_STATE, Kind.KUBERNETES)
+_NO_TERM_KINDS = (Kind.RAFT_SLOW, Kind.RESIGNED, Kind.LEASE_STATE, Kind.KUBERNETES)
 """The kinds during which the term keeps changing, or a new instance cannot read it."""
-_OUTLAST_REPLICA = (Kind.KUBERNETES, Kind.LEASE_STATE, Kind.LEASE_STUCK)
+_REPLICA_SHARED_KINDS = (Kind.KUBERNETES, Kind.LEASE_STATE, Kind.LEASE_STUCK)
 """The kinds that the other replicas, and this one's replacement, report under the same id."""
-_OWN_IF_CRITICAL = frozenset((*_NO_LEADER, *_NO_COMMON_TERM, Kind.RAFT_WAITING, Kind.RAFT_COPY))
+_LEASE_RISK_KINDS = frozenset((*_NO_LEADER, *_NO_TERM_KINDS, Kind.RAFT_WAITING, Kind.RAFT_COPY))
 """An instance that has one of these alerts cannot count on holding the lease."""
 
 
@@ -40,7 +40,7 @@ class IncidentTracker:
         self, own_kinds: Container[str], owner_id: str, term: Callable[[], int | None], now: Now
     ) -> None:
         # The cluster's incidents, as last stored or as this instance had them when it last led.
-        self.known: tuple[Incident, ...] = ()
+        self.last_stored: tuple[Incident, ...] = ()
         self.own = IncidentLog((), now)
         # The cluster's log, while this instance leads.
         self.shared: IncidentLog | None = None
@@ -60,7 +60,7 @@ class IncidentTracker:
 
     def use_stored(self, incidents: tuple[Incident, ...]) -> None:
         """Record the incidents in the stored state that all instances share."""
-        self.known = incidents
+        self.last_stored = incidents
 
     def update(
         self, problems: Mapping[Key, Problem], now: Now, *, is_leader: bool, notifies: bool
@@ -71,7 +71,7 @@ class IncidentTracker:
         if not is_leader:
             self.shared = None
         elif self.shared is None:
-            self.shared = IncidentLog(self.known, now, self._shared_hold_down)
+            self.shared = IncidentLog(self.last_stored, now, self._shared_hold_down)
             self.shared.stored = ()  # An earlier term may have ended before it stored them.
         self.own.update(local, now)
         if self.shared is not None:
@@ -88,7 +88,7 @@ class IncidentTracker:
 
     @property
     def _of_cluster(self) -> tuple[Incident, ...]:
-        return self.known if self.shared is None else self.shared.incidents
+        return self.last_stored if self.shared is None else self.shared.incidents
 
     def open_incidents(self) -> Iterator[tuple[str, Incident]]:
         """Yield each open incident once, with its scope: "cluster" or "instance"."""
@@ -113,9 +113,9 @@ class IncidentTracker:
         if log is self.own:
             log.record_delivery(message, now)
         else:
-            current_log = self.shared or IncidentLog(self.known, now)
+            current_log = self.shared or IncidentLog(self.last_stored, now)
             current_log.record_delivery(message, now)
-            self.known = current_log.incidents
+            self.last_stored = current_log.incidents
 
     def orphans(self) -> list[Incident]:
         """Return the notified incidents that no other instance would resolve for this one.
@@ -124,7 +124,7 @@ class IncidentTracker:
         so while its alert fires, since a page that stays open is safer than one that ends early.
         """
         incidents = (item for item in self.own.incidents if item.sent_wall or not item.unsent)
-        ongoing = self._firing_kinds.intersection(_OUTLAST_REPLICA)
+        ongoing = self._firing_kinds.intersection(_REPLICA_SHARED_KINDS)
         return [i for i in incidents if i.id not in self._handed_over and i.kind not in ongoing]
 
     def _hand_over(self, now: Now, *, notifies: bool) -> None:
@@ -135,16 +135,16 @@ class IncidentTracker:
                 self.own.forget(entry.id)
             elif self.shared is not None and entry.id not in cluster_ids:
                 is_notified = not (notifies and entry.unsent)
-                if is_notified and entry.kind in (*_NO_LEADER, *_NO_COMMON_TERM):
+                if is_notified and entry.kind in (*_NO_LEADER, *_NO_TERM_KINDS):
                     self.shared.adopt(entry, now)
-        self.known = self._of_cluster
-        self._handed_over = {i.id for i in self.known} & {i.id for i in self.own.incidents}
+        self.last_stored = self._of_cluster
+        self._handed_over = {i.id for i in self.last_stored} & {i.id for i in self.own.incidents}
 
     def _is_own(self, kind: str, severity: str) -> bool:
         is_local = kind in self._own_kinds or kind == Kind.NOTIFY_FAILED
-        return is_local or (severity == "critical" and kind in _OWN_IF_CRITICAL)
+        return is_local or (severity == "critical" and kind in _LEASE_RISK_KINDS)
 
     def _shared_id(self, kind: str) -> str:
         if kind in _NO_LEADER:
             return digest(self._owner_id, kind, self._term())
-        return digest(self._owner_id, kind) if kind in _NO_COMMON_TERM else ""
+        return digest(self._owner_id, kind) if kind in _NO_TERM_KINDS else ""

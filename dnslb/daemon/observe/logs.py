@@ -31,7 +31,7 @@ MASKED_LENGTH_MIN = 6
 # logs (`_NOISY_LOGGERS`) are not used, because they show headers and full URLs, including
 # credentials.
 _http_log = logging.getLogger("dnslb.http")
-_LIKE_FIELD = re.compile(r'\A"|(?:\A|\s)[\w.-]+=')
+_FIELD_LIKE_PATTERN = re.compile(r'\A"|(?:\A|\s)[\w.-]+=')
 _NEEDS_QUOTING = re.compile(r'[\s="]|\A\Z')
 _NOISY_LOGGERS = ("httpx", "httpcore", "h11", "asyncio")
 
@@ -83,7 +83,7 @@ def mask_secret(secret: str) -> None:
         _runtime_secrets.append(secret)
 
 
-def file_of(secret: Secret | None) -> SecretFile | None:
+def secret_file_of(secret: Secret | None) -> SecretFile | None:
     """Return the file that a secret came from, if any.
 
     Values reread from it are masked in the log.
@@ -150,7 +150,7 @@ class _LineFormatter(_Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         sentence = self._sanitize(record.getMessage())
-        if _LIKE_FIELD.search(sentence):
+        if _FIELD_LIKE_PATTERN.search(sentence):
             sentence = _quoted(sentence)
         fields = "".join(f" {key}={_quote_if_needed(v)}" for key, v in self._fields(record).items())
         timestamp = f"{_timestamp(record)} " if self._has_timestamps else ""

@@ -28,7 +28,7 @@ from dnslb.model.election.lease import UNOWNED_EPOCH, FencingToken, Takeover
 from dnslb.ports import Fence
 
 
-class MarkerMemory(Protocol):
+class MarkerHistory(Protocol):
     """The cluster's replicated record of the zones whose ownership markers it has taken."""
 
     def knows_marker(self, zone: str) -> bool: ...
@@ -58,15 +58,15 @@ class EpochCheckingFence:
     def __init__(
         self,
         fence: Fence,
-        memory: MarkerMemory,
+        memory: MarkerHistory,
         *,
         new_epoch: bool,
         alone_since: Callable[[], int | None] = lambda: None,
     ) -> None:
         self._fence = fence
-        self._memory = memory
+        self._marker_history = memory
         self._new_epoch = new_epoch
-        self._alone_since = alone_since
+        self._sole_voter_since = alone_since
         self._checked_zones: set[str] = set()
 
     async def read(self, zone: str) -> FencingToken | None:
@@ -77,14 +77,14 @@ class EpochCheckingFence:
     ) -> tuple[str, ...]:
         if self._new_epoch and zone not in self._checked_zones:
             await self._raise_epoch_above_marker(zone, await self._fence.read(zone), token)
-        elif not self._memory.knows_marker(zone):
+        elif not self._marker_history.knows_marker(zone):
             self._check(zone, await self._fence.read(zone), token)
-        elif (since_term := self._alone_since()) is not None:
-            _check_copy(zone, await self._fence.read(zone), token, since_term)
+        elif (since_term := self._sole_voter_since()) is not None:
+            _check_clone(zone, await self._fence.read(zone), token, since_term)
         listed = await self._fence.take(zone, token, takeover)
         self._checked_zones.add(zone)
         try:
-            await self._memory.record_marker(zone)
+            await self._marker_history.record_marker(zone)
         except StoreError as error:
             raise ProviderTemporary(
                 f"updates to {zone} are delayed: this instance claimed the zone's ownership "
@@ -102,7 +102,7 @@ class EpochCheckingFence:
             return
         reason = "retrying with a newer epoch, as --raft-new-epoch requests"
         try:
-            await self._memory.take_over_zone(zone, marker.epoch)
+            await self._marker_history.take_over_zone(zone, marker.epoch)
         except StoreError as error:
             reason = f"--raft-new-epoch cannot raise the epoch yet: {error}"
         raise ProviderTemporary(
@@ -131,7 +131,7 @@ class EpochCheckingFence:
         await self._fence.reset(zone, only=only)
 
 
-def _check_copy(zone: str, marker: FencingToken | None, token: FencingToken, since: int) -> None:
+def _check_clone(zone: str, marker: FencingToken | None, token: FencingToken, since: int) -> None:
     if (
         marker is None
         or marker[:2] != token[:2]
@@ -147,7 +147,7 @@ def _check_copy(zone: str, marker: FencingToken | None, token: FencingToken, sin
     )
 
 
-SURVEY_S_MAX = 2.0
+MARKER_READ_TIMEOUT_S = 2.0
 """The time limit for reading the epochs from the zones' ownership markers.
 
 It is short because the instance already holds the Kubernetes Lease, but cannot write to DNS until
@@ -180,7 +180,7 @@ async def newest_epoch(bundle: ProviderBundle | None, owner_id: str, names: Iter
                 if token is not None and token.owner_id == owner_id:
                     epochs.append(token.epoch)
 
-    with trio.move_on_after(SURVEY_S_MAX):
+    with trio.move_on_after(MARKER_READ_TIMEOUT_S):
         async with trio.open_nursery() as nursery:
             for _ in range(CONCURRENCY_MAX):
                 nursery.start_soon(read_markers)

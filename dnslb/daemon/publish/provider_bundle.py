@@ -33,7 +33,7 @@ class ProviderBundle:
     """Whether external changes are detected within seconds rather than minutes."""
     reload: Callable[[Config], None] = lambda config: None
     """Applies the settings that can change at runtime, and retries whatever was refused before."""
-    end_requests: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
+    drain_requests: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
     """Rejects new requests and waits for those in flight."""
 
     @property

@@ -33,7 +33,7 @@ from dnslb.model.election.lease import FencingToken, Takeover
 from dnslb.model.names import plain_name, provider_in, qualify_if_known, qualify_name
 from dnslb.ports import Alerts, Fence, OnReport, PreparedWrite, PublishedRecords, Verifier
 
-Rename = Callable[[str], str]
+NameMapper = Callable[[str], str]
 
 
 class _InFlightRequests:
@@ -62,7 +62,7 @@ class _InFlightRequests:
             if not self._count:
                 self._request_ended.set()
 
-    async def end(self) -> None:
+    async def drain(self) -> None:
         self._is_removed = True
         while self._count:
             self._request_ended = trio.Event()
@@ -77,10 +77,10 @@ def with_name_mapping(bundle: ProviderBundle, provider: str) -> ProviderBundle:
     requests = _InFlightRequests(provider)
     mapped_provider = _Provider(bundle, requests)
     fence = bundle.fence and _Fence(bundle.fence, requests)
-    return replace(bundle, provider=mapped_provider, fence=fence, end_requests=requests.end)
+    return replace(bundle, provider=mapped_provider, fence=fence, drain_requests=requests.drain)
 
 
-def _qualifier_for(requested_name: str) -> Rename:
+def _qualifier_for(requested_name: str) -> NameMapper:
     """Return a function that adds a provider's name to a plain DNS name.
 
     The provider is the one that the name ``requested_name`` is qualified with. If it has none, names are
@@ -90,20 +90,20 @@ def _qualifier_for(requested_name: str) -> Rename:
     return (lambda name: qualify_name(name, provider)) if provider else str
 
 
-def _key(key: RRsetKey, rename: Rename) -> RRsetKey:
+def _key(key: RRsetKey, rename: NameMapper) -> RRsetKey:
     return RRsetKey(rename(key.name), key.rtype)
 
 
-def _rrset(rrset: RRset, rename: Rename) -> RRset:
+def _rrset(rrset: RRset, rename: NameMapper) -> RRset:
     return replace(rrset, key=_key(rrset.key, rename))
 
 
-def _change(change: Change, rename: Rename) -> Change:
+def _change(change: Change, rename: NameMapper) -> Change:
     before, after = (rrset and _rrset(rrset, rename) for rrset in (change.before, change.after))
     return replace(change, key=_key(change.key, rename), before=before, after=after)
 
 
-def _plan(plan: Plan, rename: Rename) -> Plan:
+def _plan(plan: Plan, rename: NameMapper) -> Plan:
     changes = tuple(_change(change, rename) for change in plan.changes)
     return replace(plan, zone=rename(plan.zone), changes=changes)
 
@@ -168,7 +168,7 @@ class _Provider:
 class _Write:
     """A `dnslb.ports.PreparedWrite` that restores the provider-qualified names in its receipt."""
 
-    def __init__(self, write: PreparedWrite, qualify: Rename, request: ExitStack) -> None:
+    def __init__(self, write: PreparedWrite, qualify: NameMapper, request: ExitStack) -> None:
         self._write = write
         self._request = request
         self._qualify = qualify
@@ -177,8 +177,8 @@ class _Write:
         try:
             return self._qualify_receipt(await self._write.send())
         except PartlyWritten as error:
-            error.unwritten = {
-                _key(k, self._qualify): failure for k, failure in error.unwritten.items()
+            error.rrset_errors = {
+                _key(k, self._qualify): failure for k, failure in error.rrset_errors.items()
             }
             error.receipt = error.receipt and self._qualify_receipt(error.receipt)
             raise

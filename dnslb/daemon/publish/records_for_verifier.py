@@ -9,7 +9,7 @@ from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.names import plain_name, qualify_if_known
 from dnslb.model.views.status import Status
-from dnslb.ports import Watched
+from dnslb.ports import Observable
 
 
 class StatusPublishedRecords:
@@ -22,7 +22,7 @@ class StatusPublishedRecords:
 
     def __init__(
         self,
-        status: Watched[Status],
+        status: Observable[Status],
         is_leader: Callable[[], bool],
         post_event: Callable[[Event], None],
         provider: str = "",
@@ -54,13 +54,13 @@ class StatusPublishedRecords:
             key = RRsetKey(name, rtype_of(address))
             records[key] = (*records.get(key, ()), address)
         # A name without any record is left out, because a wildcard may answer for it.
-        for address in view.watched if records else ():
+        for address in view.watched_ips if records else ():
             records.setdefault(RRsetKey(name, rtype_of(address)), ())
         return plain_name(zone.name), records
 
     def watched_names(self) -> list[str]:
         views = self._status.value.loadbalancers.values() if self._is_leader() else ()
-        return list(dict.fromkeys(plain_name(view.name) for view in views if view.watched))
+        return list(dict.fromkeys(plain_name(view.name) for view in views if view.watched_ips))
 
     def withdrawn_as_down(self) -> dict[str, set[str]]:
         by_name: dict[str, set[str]] = {}

@@ -57,19 +57,19 @@ from dnslb.model.names import plain_name, qualify_if_known
 from dnslb.model.operator_commands import Pause, covering_scopes
 from dnslb.model.views.status import DNS_SERVER, AlertFacts, Status
 from dnslb.net.clock import Clock
-from dnslb.ports import Alerts, Fence, PreparedWrite, Provider, Watched
-from dnslb.providers.common.call_order import CURRENT_TURN, JobQueue, Rank, Turn
+from dnslb.ports import Alerts, Fence, Observable, PreparedWrite, Provider
+from dnslb.providers.common.call_order import CURRENT_TURN, JobQueue, JobRank, Turn
 
 # Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.daemon.zone_worker")
 
-MARGIN_S = 0.1
+LEASE_MARGIN_S = 0.1
 """The time allowed between checking the lease and sending the first byte: two iterations of a
 heavily loaded event loop.
 """
 
 
-def _leadership_changed(term: int) -> str:
+def _leadership_changed_message(term: int) -> str:
     return f"not sent: the leadership changed after this update was planned (in term {term})"
 
 
@@ -125,7 +125,7 @@ class WriteGate:
             if lease is None or lease.token != write.token:
                 scope.cancel()
             else:
-                scope.deadline = min(write.limit_mono, self._lease_end_mono(lease))
+                scope.deadline = min(write.deadline_mono, self._lease_end_mono(lease))
 
     def refusal_reason(self, plan: Plan, token: FencingToken | None = None) -> str | None:
         """Return why this plan must not be sent now, or None if it may be.
@@ -134,7 +134,7 @@ class WriteGate:
         """
         lease = self._lease
         if lease is not None and lease.term != plan.term:
-            return self.closed_reason or _leadership_changed(plan.term)
+            return self.closed_reason or _leadership_changed_message(plan.term)
         return self.token_refusal(token) or self._pause_reason(plan)
 
     def token_refusal(self, token: FencingToken | None) -> str | None:
@@ -149,10 +149,10 @@ class WriteGate:
         if lease is None:
             return "not sent: this instance does not hold the lease"
         if token is not None and lease.token != token:
-            return _leadership_changed(token.term)
+            return _leadership_changed_message(token.term)
         if lease.token == self._blocked_token:
             return "not sent: the leadership is being handed over"
-        if not lease.is_valid_at(self._clock.now().boot + MARGIN_S):
+        if not lease.is_valid_at(self._clock.now().boot + LEASE_MARGIN_S):
             return (
                 "not sent: this instance's lease (its right to write DNS) could expire before the "
                 "write finishes"
@@ -181,19 +181,19 @@ class WriteGate:
         scope = trio.CancelScope(deadline=min(limit_mono, self._lease_end_mono(lease)))
         return WriteScope(self, scope, token, limit_mono)
 
-    def _enter(self, write: WriteScope) -> None:
+    def _register_write(self, write: WriteScope) -> None:
         self._writes_in_flight[write.scope] = write
         if self._idle_event.is_set():
             self._idle_event = trio.Event()
 
-    def _leave(self, write: WriteScope) -> None:
+    def _unregister_write(self, write: WriteScope) -> None:
         del self._writes_in_flight[write.scope]
         if not self._writes_in_flight:
             self._idle_event.set()
 
     def _lease_end_mono(self, lease: Lease) -> float:
         now = self._clock.now()
-        return now.mono + (lease.good_until_boot - MARGIN_S - now.boot)
+        return now.mono + (lease.good_until_boot - LEASE_MARGIN_S - now.boot)
 
     def block_token(self, token: FencingToken | None) -> None:
         """Block new writes under ``token``, or unblock them if it is None.
@@ -221,10 +221,10 @@ class WriteScope:
     gate: WriteGate
     scope: trio.CancelScope
     token: FencingToken
-    limit_mono: float
+    deadline_mono: float
 
     def __enter__(self) -> trio.CancelScope:
-        self.gate._enter(self)
+        self.gate._register_write(self)
         return self.scope.__enter__()
 
     def __exit__(
@@ -233,20 +233,20 @@ class WriteScope:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> bool:
-        self.gate._leave(self)
+        self.gate._unregister_write(self)
         return bool(self.scope.__exit__(kind, error, traceback))
 
 
-READ_S_MAX = 60.0
-PREPARE_S_MAX = 60.0
+READ_TIMEOUT_S = 60.0
+PREPARE_TIMEOUT_S = 60.0
 SEND_S_MAX = 30.0
 FENCE_S_MAX = 300.0
-TURN_S_MAX = 3600.0
+QUEUE_WAIT_S_MAX = 3600.0
 """The extra time allowed for reads and write preparation at a rate-limited provider.
 
 With a thousand zones, most of that time is spent queueing.
 """
-SLICE_S = 10.0
+WRITE_TIME_SLICE_S = 10.0
 """After this time a write starts no further batch, because its zone is not read until it ends."""
 CLOSE_S_MAX = 1.0
 _CANCELLED_MESSAGE = "not sent: the change is no longer needed"
@@ -255,8 +255,8 @@ _POSTPONED_FAILURE = Failure("gated", "not sent: the rest of this update will be
 Job = ReadZone | ReadMarker | FencingToken | Plan
 PostEvent = Callable[[Event], None]
 Jitter = Callable[[], float]
-Confirm = Callable[[Plan], Awaitable[str | None]]
-Review = Callable[[Plan], Awaitable[Rollback | None]]
+ConfirmLease = Callable[[Plan], Awaitable[str | None]]
+FindRollback = Callable[[Plan], Awaitable[Rollback | None]]
 
 _KINDS: tuple[tuple[type[ProviderError], FailureKind], ...] = (
     (ProviderTemporary, "temporary"),
@@ -278,12 +278,12 @@ async def _never_roll_back(plan: Plan) -> Rollback | None:
     return None
 
 
-def _rank_of(job: Job) -> Rank:
+def _rank_of(job: Job) -> JobRank:
     if isinstance(job, Plan):
-        return Rank.FAILOVER if job.is_failover else Rank.WRITE
+        return JobRank.FAILOVER if job.is_failover else JobRank.WRITE
     if isinstance(job, ReadZone) and job.scan:
-        return Rank.SCAN
-    return Rank.CLAIM if isinstance(job, FencingToken) else Rank.READ
+        return JobRank.SCAN
+    return JobRank.CLAIM if isinstance(job, FencingToken) else JobRank.READ
 
 
 @dataclass(frozen=True)
@@ -299,9 +299,9 @@ class WorkerContext:
     """
     fence: Fence | None = None
     """Manages ownership markers; None unless the provider's capabilities include ``marked``."""
-    confirm: Confirm = _always_confirm
+    confirm_lease: ConfirmLease = _always_confirm
     """Checks that we still held the lease after a plan was made, and returns the reason if not."""
-    review: Review = _never_roll_back
+    review: FindRollback = _never_roll_back
     """Returns the part of a written plan that must be rolled back, if any."""
     find_concurrency: int = 8
 
@@ -314,7 +314,7 @@ class WorkerContext:
         """Return the timeout ``limit_s``, extended if the provider has a rate limit that requests
         must queue for.
         """
-        return limit_s + (0 if self.provider.capabilities.calls_per_s is None else TURN_S_MAX)
+        return limit_s + (0 if self.provider.capabilities.calls_per_s is None else QUEUE_WAIT_S_MAX)
 
     def failure(self, error: ProviderError) -> Failure:
         kind: FailureKind = next((k for t, k in _KINDS if isinstance(error, t)), "temporary")
@@ -369,7 +369,7 @@ class ZoneWorker:
         The plan goes ahead of a read that waits behind other zones, and a failover ahead of any
         read that has not started. Each write is checked against the zone's contents anyway.
         """
-        self._clear_slot("replaced by a newer plan")
+        self._drop_queued_plan("replaced by a newer plan")
         is_read_next = bool(self._jobs) and isinstance(self._jobs[0], ReadZone)
         if is_read_next and (plan.is_failover or self._context.queue.is_waiting(self._turn)):
             self._jobs.appendleft(plan)
@@ -377,9 +377,9 @@ class ZoneWorker:
             self._jobs.append(plan)
         self._on_jobs_changed()
 
-    def recall_nowait(self) -> None:
+    def cancel_plan_nowait(self) -> None:
         """Cancel the zone's queued plan, and the calls that the running one has not made yet."""
-        self._clear_slot(_CANCELLED_MESSAGE)
+        self._drop_queued_plan(_CANCELLED_MESSAGE)
         self._is_cancelled = True
         self._on_jobs_changed()
 
@@ -387,7 +387,7 @@ class ZoneWorker:
     def _queued_plan(self) -> Plan | None:
         return next((job for job in self._jobs if isinstance(job, Plan)), None)
 
-    def _clear_slot(self, reason: str) -> None:
+    def _drop_queued_plan(self, reason: str) -> None:
         if (plan := self._queued_plan) is not None:
             self._jobs.remove(plan)
             self._context.post_event(WriteEnded(WriteOutcome(plan, Failure("gated", reason))))
@@ -397,10 +397,10 @@ class ZoneWorker:
         current_job, queued_plan = self._current_job, self._queued_plan
         ranks = [_rank_of(job) for job in (current_job, *self._jobs) if job is not None]
         self._is_expedited &= bool(ranks)
-        rank = Rank.FAILOVER if self._is_expedited else min(ranks, default=Rank.SCAN)
+        rank = JobRank.FAILOVER if self._is_expedited else min(ranks, default=JobRank.SCAN)
         self._context.queue.rerank(self._turn, rank)
         self._turn.is_displaced = isinstance(current_job, Plan) and (
-            self._is_cancelled or (queued_plan is not None and _displaces(queued_plan, current_job))
+            self._is_cancelled or (queued_plan is not None and _preempts(queued_plan, current_job))
         )
         self._wakeup.set()
 
@@ -414,12 +414,12 @@ class ZoneWorker:
         after, result = {c.key: c.after for c in outcome.plan.changes}, outcome.result
         if isinstance(result, WriteReceipt):
             if any(item.before != after.get(item.key, item.before) for item in queued_plan.changes):
-                self._clear_slot(
+                self._drop_queued_plan(
                     "not sent: another write changed the records first, so this update will be "
                     "planned again"
                 )
         elif (result.kind == "refused" or result.is_isolated) and queued_plan.keys & after.keys():
-            self._clear_slot(
+            self._drop_queued_plan(
                 "not sent: the provider refused the previous update, so this update will be "
                 "planned again"
             )
@@ -450,11 +450,11 @@ class ZoneWorker:
         elif isinstance(job, ReadMarker):
             self._context.post_event(await self._read_marker())
         else:
-            self._context.post_event(await self._take_fence(job))
+            self._context.post_event(await self._claim_marker(job))
 
     # ---------------------------------------------------------------------------- the marker
 
-    async def _take_fence(self, token: FencingToken) -> MarkerClaimEnded:
+    async def _claim_marker(self, token: FencingToken) -> MarkerClaimEnded:
         """Write our token into the zone's ownership marker.
 
         This needs no separate prepare step: the write is conditional on the marker that it
@@ -480,12 +480,12 @@ class ZoneWorker:
     async def _read_marker(self) -> MarkerRead:
         context = self._context
         assert context.fence is not None
-        with trio.move_on_after(context.timeout_with_queueing_s(READ_S_MAX)):
+        with trio.move_on_after(context.timeout_with_queueing_s(READ_TIMEOUT_S)):
             try:
                 return MarkerRead(self._zone, await context.fence.read(self._zone))
             except ProviderError as error:
                 return MarkerRead(self._zone, None, context.failure(error))
-        sentence = f"reading the ownership marker took longer than {READ_S_MAX:g} s"
+        sentence = f"reading the ownership marker took longer than {READ_TIMEOUT_S:g} s"
         return MarkerRead(self._zone, None, Failure("temporary", sentence, jitter=context.jitter()))
 
     # ------------------------------------------------------------------------------- reading
@@ -493,7 +493,7 @@ class ZoneWorker:
     async def _read(self, request: ReadZone) -> None:
         context = self._context
         result: ZoneReading | Failure | None = None
-        with trio.move_on_after(context.timeout_with_queueing_s(READ_S_MAX)):
+        with trio.move_on_after(context.timeout_with_queueing_s(READ_TIMEOUT_S)):
             try:
                 result = await context.provider.read(
                     self._zone, request.names, scan=request.scan, configured=request.configured
@@ -501,7 +501,7 @@ class ZoneWorker:
             except ProviderError as error:
                 result = context.failure(error)
         if result is None:
-            sentence = f"reading the zone took longer than {READ_S_MAX:g} s"
+            sentence = f"reading the zone took longer than {READ_TIMEOUT_S:g} s"
             result = Failure("temporary", sentence, jitter=context.jitter())
         context.post_event(ZoneRead(ReadOutcome(self._zone, result)))
 
@@ -514,7 +514,7 @@ class ZoneWorker:
         receipts: list[WriteReceipt] = []
         failures: dict[RRsetKey, Failure] = {}
         for batch in _split_into_batches(plan, context.provider.capabilities.batch_max):
-            is_long = context.clock.now().mono - start_mono >= SLICE_S
+            is_long = context.clock.now().mono - start_mono >= WRITE_TIME_SLICE_S
             if failures or (receipts and (is_long or self._queued_plan is not None)):
                 failures |= dict.fromkeys(sorted(batch.keys), _POSTPONED_FAILURE)
                 continue
@@ -524,7 +524,7 @@ class ZoneWorker:
                 result = await self._write_part(part)
             except PartlyWritten as partial_write:
                 receipts += filter(None, [partial_write.receipt])
-                for key, error in partial_write.unwritten.items():
+                for key, error in partial_write.rrset_errors.items():
                     failure = error and replace(context.failure(error), is_isolated=True)
                     failures[key] = failure or _POSTPONED_FAILURE
                 continue
@@ -556,7 +556,7 @@ class ZoneWorker:
         context = self._context
         # Check the write gate before preparing the write, not only before sending it, so that a
         # blocked write wastes no provider calls.
-        refusal = self._refusal(plan) or await context.confirm(plan) or self._refusal(plan)
+        refusal = self._refusal(plan) or await context.confirm_lease(plan) or self._refusal(plan)
         if refusal is not None:
             return Failure("gated", refusal, jitter=context.jitter())
         lease = context.gate.lease
@@ -564,7 +564,7 @@ class ZoneWorker:
         prepared_write = None
         start_mono = context.clock.now().mono
         try:
-            with trio.move_on_after(context.timeout_with_queueing_s(PREPARE_S_MAX)):
+            with trio.move_on_after(context.timeout_with_queueing_s(PREPARE_TIMEOUT_S)):
                 prepared_write = await context.provider.prepare(plan, lease.token)
             if prepared_write is not None:
                 elapsed_s = context.clock.now().mono - start_mono
@@ -573,7 +573,7 @@ class ZoneWorker:
             raise
         except ProviderError as error:
             return context.failure(error)
-        sentence = f"preparing the write took longer than {PREPARE_S_MAX:g} s"
+        sentence = f"preparing the write took longer than {PREPARE_TIMEOUT_S:g} s"
         return Failure("temporary", sentence, jitter=context.jitter())
 
     def _refusal(self, plan: Plan, token: FencingToken | None = None) -> str | None:
@@ -589,7 +589,7 @@ class ZoneWorker:
         context = self._context
         try:
             refusal = self._refusal(plan, token)
-            if took_s > PREPARE_S_MAX and self._queued_plan is not None:
+            if took_s > PREPARE_TIMEOUT_S and self._queued_plan is not None:
                 refusal = refusal or "not sent: replaced by a newer plan while it was queued"
             if refusal is not None:
                 return Failure("gated", refusal, jitter=context.jitter())
@@ -605,7 +605,7 @@ class ZoneWorker:
                 await prepared_write.aclose()
 
 
-def _displaces(queued_plan: Plan, running: Plan) -> bool:
+def _preempts(queued_plan: Plan, running: Plan) -> bool:
     """Return whether a write should end after its current call, because a failover is waiting.
 
     A failover that is still partly due continues, or flapping servers could keep restarting it.
@@ -650,7 +650,7 @@ def _merge_receipts(receipts: list[WriteReceipt]) -> WriteReceipt:
     )
 
 
-FIND_S_MAX = 30.0
+LOOKUP_TIMEOUT_S = 30.0
 
 
 class ZoneFinder:
@@ -664,7 +664,7 @@ class ZoneFinder:
         self._names: deque[str] = deque()
         self._wakeup = trio.Event()
 
-    def find_nowait(self, names: Iterable[str]) -> None:
+    def find_zones_nowait(self, names: Iterable[str]) -> None:
         self._names.extend(names)
         self._wakeup.set()
 
@@ -689,14 +689,14 @@ class ZoneFinder:
             await trio.lowlevel.checkpoint()
 
     async def _find_zone(self, name: str) -> str | Failure | None:
-        with trio.move_on_after(FIND_S_MAX):
+        with trio.move_on_after(LOOKUP_TIMEOUT_S):
             try:
                 return await self._context.provider.find_zone(name)
             except ProviderError as error:
                 # Some providers ask for quick retries after a refusal. Ignore that for zone
                 # lookups, because there can be thousands of names and each is retried separately.
                 return replace(self._context.failure(error), refused_s_max=None)
-        sentence = f"finding the zone of {name} took longer than {FIND_S_MAX:g} s"
+        sentence = f"finding the zone of {name} took longer than {LOOKUP_TIMEOUT_S:g} s"
         return Failure("temporary", sentence, jitter=self._context.jitter())
 
 
@@ -712,7 +712,7 @@ class ZoneChangeForwarder:
 
     def __init__(
         self,
-        status: Watched[Status],
+        status: Observable[Status],
         may_read: Callable[[], bool],
         post_event: Callable[[Event], None],
         alerts: Alerts,
@@ -803,14 +803,14 @@ class WriteDrain:
 
     def __init__(self, gate: WriteGate, wait_quiet: Callable[[], Awaitable[None]]) -> None:
         self._gate = gate
-        self._wait_quiet = wait_quiet
+        self._wait_idle = wait_quiet
 
     async def quiesce(self, token: FencingToken) -> None:
         self._gate.block_token(token)
         await finish_writes(self._gate)
         await self._gate.wait_idle()
         with trio.move_on_after(STORE_S_MAX):
-            await self._wait_quiet()
+            await self._wait_idle()
 
     def resume(self, token: FencingToken) -> None:
         self._gate.block_token(None)

@@ -166,7 +166,7 @@ class ActiveConfiguration:
         self._local_digests: dict[str, bytes] = {}
         self._agreed_digest = ""
         self._stored = ConfigDigests()
-        self._last_basis: tuple[object, ...] = ()
+        self._last_inputs: tuple[object, ...] = ()
         # The names for which this instance's configuration is to become the active one.
         self._names_to_activate: set[str] = set()
         self._invalid_names: set[str] = set()
@@ -202,7 +202,7 @@ class ActiveConfiguration:
             for key, lb in lbs.items()
             if not lb.fault
         }
-        if is_leader and self._last_basis:
+        if is_leader and self._last_inputs:
             names = {*prev, *self._local_digests}
             self._names_to_activate |= {
                 name for name in names if stored_digests.get(name) == prev.get(name)
@@ -221,7 +221,7 @@ class ActiveConfiguration:
         """Discard the pending updates of the active configuration, because the next leader may
         activate its own configuration.
         """
-        self._last_basis, self._names_to_activate, self.pending_digests = (), set(), None
+        self._last_inputs, self._names_to_activate, self.pending_digests = (), set(), None
 
     def refresh(self, stored_digests: ConfigDigests, *, can_store: bool) -> None:
         """Compare the stored active configuration with this instance's, and set ``pending_digests`` to any
@@ -232,9 +232,9 @@ class ActiveConfiguration:
         continues.
         """
         basis = (stored_digests, self._local_digests, self._agreed_digest, can_store)
-        if len(self._last_basis) and all(map(is_, basis, self._last_basis)):
+        if len(self._last_inputs) and all(map(is_, basis, self._last_inputs)):
             return
-        self._last_basis, self._stored = basis, stored_digests
+        self._last_inputs, self._stored = basis, stored_digests
         self.revision += 1
         self.pending_digests = None
         if not self._digest:
@@ -258,7 +258,7 @@ class ActiveConfiguration:
     @property
     def mismatched_config(self) -> ConfigDigests | None:
         """The active configuration, if this instance leads with a different one."""
-        digests = self.current if self._last_basis else None
+        digests = self.current if self._last_inputs else None
         return digests if digests is not None and digests.digest != self._digest else None
 
     @property

@@ -116,7 +116,7 @@ def held_for_wildcard(
 
 def withdrawal_id(zone: str, key: RRsetKey, addresses: frozenset[str], episode: HoldEpisode) -> str:
     """Return the id of the held change for addresses that exceed the withdrawal limit."""
-    return held_change_id("withdrawal", zone, key, addresses, episode.number)
+    return held_change_id("withdrawal", zone, key, addresses, episode.sequence)
 
 
 def held_for_withdrawal_limit(

@@ -198,7 +198,7 @@ def stall(draft: ZoneDraft, diffs: Differences) -> Differences:
     parts = [d._replace(kept_values=d.withdrawn - draft.exempt[d.key]) for d in diffs]
     for part, diff in zip(parts, diffs, strict=True):
         if part.kept_values and (delayed_change := draft.to_change(diff, parts)):
-            draft.add_waiting(delayed_change, reasons.Stall(draft.inputs.settings))
+            draft.add_waiting(delayed_change, reasons.StallWait(draft.inputs.settings))
             draft.plan.is_stalled = True
     return parts
 
@@ -222,7 +222,7 @@ def empty_name(draft: ZoneDraft, diffs: Differences) -> Differences:
         if diff.wanted or diff.kept_values:
             allowed_diffs.append(diff)
         elif not draft.reason_to_delete(diff, diffs):
-            draft.plan.problems.append(reasons.WouldEmpty(diff.key))
+            draft.plan.problems.append(reasons.WouldEmptyName(diff.key))
         elif not _is_other_family_being_deleted(draft, diff):
             allowed_diffs.append(diff)
     return allowed_diffs
@@ -251,9 +251,9 @@ def pause(draft: ZoneDraft, diffs: Differences) -> Differences:
 
 # --------------------------------------------------------------------------------------- The order
 
-BEFORE_COMPARISON = (frozen, record_type, cluster_upgrade)
-BEFORE_GUARD = (ownership, wildcard, configuration)
-AFTER_GUARD = (stall, withdrawal_limit, empty_name, pause)
+PRE_COMPARISON_RULES = (frozen, record_type, cluster_upgrade)
+PRE_GUARD_RULES = (ownership, wildcard, configuration)
+POST_GUARD_RULES = (stall, withdrawal_limit, empty_name, pause)
 
 
 def apply_rules(rules: Iterable[Rule], draft: ZoneDraft, diffs: Differences) -> Differences:

@@ -71,9 +71,9 @@ class Planner:
         draft = ZoneDraft(zone, balancers, inputs, self.repair_backoff, self._describe)
         keys_in_flight = zone.keys_in_flight()
         for balancer in balancers:
-            if not any(rule(draft, balancer) for rule in holds.BEFORE_COMPARISON):
+            if not any(rule(draft, balancer) for rule in holds.PRE_COMPARISON_RULES):
                 diffs = _compare(draft, balancer, keys_in_flight)
-                if allowed_diffs := holds.apply_rules(holds.BEFORE_GUARD, draft, diffs):
+                if allowed_diffs := holds.apply_rules(holds.PRE_GUARD_RULES, draft, diffs):
                     draft.diff_groups.append(allowed_diffs)
             _report_competing_writers(draft, balancer)
             yield
@@ -92,8 +92,8 @@ class Planner:
         self._keep_held_while_unknown(draft)
         for diffs in draft.diff_groups:
             yield
-            for change in draft.to_changes(holds.apply_rules(holds.AFTER_GUARD, draft, diffs)):
-                inputs.decisions.remembered.note_ttl(change, inputs.now.wall)
+            for change in draft.to_changes(holds.apply_rules(holds.POST_GUARD_RULES, draft, diffs)):
+                inputs.decisions.metadata.note_ttl(change, inputs.now.wall)
                 plan.changes.append(change)
         plan.waiting.sort(key=lambda entry: entry[0].key)
         _delete_released(draft)
@@ -137,7 +137,7 @@ def _compare(draft: ZoneDraft, balancer: Balancer, in_flight: AbstractSet[RRsetK
     """
     zone, name, decisions = draft.zone, balancer.lb.name, draft.inputs.decisions
     # While another zone is authoritative for the name, its ownership records stay as they are.
-    is_visible = name not in zone.hidden
+    is_visible = name not in zone.shadowed
     if is_visible:
         _forget_other_record_types(draft, balancer, in_flight)
         for rtype in balancer.lb.rtypes:
@@ -239,7 +239,7 @@ def _delete_released(draft: ZoneDraft) -> None:
     """Plan the deletion of released names, at an operator's request or after ``delete-after``."""
     zone, plan, decisions = draft.zone, draft.plan, draft.inputs.decisions
     requests = draft.inputs.operator.deletions
-    for name in {**requests, **draft.inputs.undeclared}:
+    for name in {**requests, **draft.inputs.expired_tombstones}:
         keys = (RRsetKey(name, rtype) for rtype in MANAGED_RTYPES)
         rrsets = {key: decisions.owned[key] for key in keys if key in decisions.owned}
         # The deletion is finished if the name is configured again or has no records of ours.
@@ -248,7 +248,7 @@ def _delete_released(draft: ZoneDraft) -> None:
         if name in draft.inputs.settings.by_name or not (rrsets or name in decisions.names()):
             plan.deleted_names.append(name)
             continue
-        if name not in zone.names_read or name in zone.hidden:
+        if name not in zone.names_read or name in zone.shadowed:
             continue
         if name in requests:
             text = draft.describe(reasons.Deletion("release", requests[name].by))
@@ -262,17 +262,17 @@ def _delete_released(draft: ZoneDraft) -> None:
             if rrset is None:
                 decisions.set_owned(key, None)
             elif not matches_our_write(rrset, owned_rrset):
-                plan.problems.append(reasons.NotDeleted(key, rrset.values))
+                plan.problems.append(reasons.SkippedDeletion(key, rrset.values))
             elif pause := draft.find_pause(name):
                 draft.add_waiting(change, pause)
             else:
-                decisions.remembered.note_ttl(change, draft.inputs.now.wall)
+                decisions.metadata.note_ttl(change, draft.inputs.now.wall)
                 plan.changes.append(change)
 
 
 def _hold_mass_deletion(draft: ZoneDraft, name: str, rrsets: list[RRset]) -> bool:
     """Hold the deletion of an undeclared name if it lacks approval, and return whether it does."""
-    tombstone = draft.inputs.undeclared[name]
+    tombstone = draft.inputs.expired_tombstones[name]
     if not (tombstone.needs_approval and rrsets):
         return False
     held_change = held_for_deletion(draft.zone.name, rrsets, tombstone, draft.describe)

@@ -40,7 +40,7 @@ class SerialBump(NamedTuple):
     is_test_write: bool
 
 
-class Stall(NamedTuple):
+class StallWait(NamedTuple):
     """A withdrawal waits for a full round of checks after an event loop stall."""
 
     settings: Settings
@@ -93,7 +93,7 @@ class DeletionHold(NamedTuple):
 
 
 Hold = OwnershipHold | WildcardHold | ConfigurationHold | LimitHold | FailbackHold | DeletionHold
-Reason = Update | Deletion | SerialBump | Stall | Pause | Hold
+Reason = Update | Deletion | SerialBump | StallWait | Pause | Hold
 Describe = Callable[[Reason], str]
 """Words a reason. A change carries its text, because it outlives the state that explains it."""
 
@@ -131,13 +131,13 @@ class CompetingWriter(NamedTuple):
     is_dry_run: bool
 
 
-class WouldEmpty(NamedTuple):
+class WouldEmptyName(NamedTuple):
     """A change is skipped, because it would leave its name without any address."""
 
     key: RRsetKey
 
 
-class NotDeleted(NamedTuple):
+class SkippedDeletion(NamedTuple):
     """An RRset of a released name is not deleted, because it was edited externally."""
 
     key: RRsetKey
@@ -156,7 +156,7 @@ Problem = (
     | UpgradeWait
     | ReportedEdit
     | CompetingWriter
-    | WouldEmpty
-    | NotDeleted
+    | WouldEmptyName
+    | SkippedDeletion
     | UnsafePlan
 )

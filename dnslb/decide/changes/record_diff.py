@@ -13,7 +13,7 @@ from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.cname import CNAME
 from dnslb.model.dns.records import Cause, RRset, RRsetKey
-from dnslb.model.state.stored_state import EARLIER_MAX, OwnedRRset
+from dnslb.model.state.stored_state import UNCONFIRMED_MAX, OwnedRRset
 
 Ownership = Literal["ours", "new", "unmanaged", "drifted"]
 """The ownership of an RRset (`safety.md` 3.3).
@@ -60,7 +60,7 @@ def earlier_possible_values(
     """
     prior_intent = () if owned_rrset.intended is None else (owned_rrset.intended,)
     candidates = dict.fromkeys((*prior_intent, *owned_rrset.earlier))
-    return tuple(entry for entry in candidates if entry not in (values, intended))[:EARLIER_MAX]
+    return tuple(entry for entry in candidates if entry not in (values, intended))[:UNCONFIRMED_MAX]
 
 
 def owned_after_write(zone: str, stored_rrset: RRset, requested_ttl: int) -> OwnedRRset:

@@ -2,7 +2,7 @@
 
 Another writer, or the provider itself, may keep undoing a write. The first repairs go out at once.
 From the third edit in a row the RRset is *contested*: an alert fires, and each repair waits twice
-as long as the one before. That ends when there has been no edit for `QUIET_S`.
+as long as the one before. That ends when there has been no edit for `RESET_AFTER_S`.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from dnslb.model.dns.records import RRset, RRsetKey
 from dnslb.model.names import is_within
 
 _CONTESTED_EDITS_MIN = 3
-_WAIT_S, _WAIT_S_MAX = 10.0, 300.0
-QUIET_S = 900.0
+_BACKOFF_S, _BACKOFF_S_MAX = 10.0, 300.0
+RESET_AFTER_S = 900.0
 """How long an RRset must go without an external edit before its back-off is reset.
 
 This exceeds the longest back-off plus the default interval between two reads of a zone.
@@ -61,7 +61,7 @@ class RepairBackoff:
             return
         self._last_external_edit[key] = rrset
         streak = self._streaks.get(key)
-        prior_edits = streak.edit_count if streak and mono < streak.last_mono + QUIET_S else 0
+        prior_edits = streak.edit_count if streak and mono < streak.last_mono + RESET_AFTER_S else 0
         self._streaks[key] = _EditStreak(prior_edits + 1, mono)
 
     def note_reverted(self, key: RRsetKey) -> None:
@@ -82,7 +82,7 @@ class RepairBackoff:
         streak = self._streaks.get(key)
         if streak is None or streak.edit_count < _CONTESTED_EDITS_MIN:
             return None
-        until_mono = streak.last_mono + QUIET_S
+        until_mono = streak.last_mono + RESET_AFTER_S
         return until_mono if mono < until_mono else None
 
     def next_repair_mono(self, key: RRsetKey) -> float:
@@ -91,4 +91,4 @@ class RepairBackoff:
         if streak is None or streak.edit_count < _CONTESTED_EDITS_MIN:
             return float("-inf")
         attempt = streak.edit_count - _CONTESTED_EDITS_MIN + 1
-        return streak.last_mono + exponential_wait_s(attempt, _WAIT_S, _WAIT_S_MAX)
+        return streak.last_mono + exponential_wait_s(attempt, _BACKOFF_S, _BACKOFF_S_MAX)

@@ -100,7 +100,7 @@ def _failing_after_new_path(
     No window counts them, so the share applies to all that are out of DNS for this reason.
     """
     lb = diff.balancer.lb
-    changed = draft.inputs.decisions.remembered.with_changed_path(lb.name) if lb.table else ()
+    changed = draft.inputs.decisions.metadata.with_changed_path(lb.name) if lb.table else ()
     if not changed:
         return frozenset(), frozenset()
     rrsets = (draft.zone.rrsets.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes)
@@ -192,7 +192,7 @@ def _count_published(
     for zone in zones:
         if not zone.revision:
             unread_zones.add(zone.name)
-        hidden_names |= zone.hidden | zone.moved_from.keys()
+        hidden_names |= zone.shadowed | zone.moved_from.keys()
         for key, rrset in zone.rrsets.items():
             counts[key.name] += len(rrset.values)
         yield

@@ -66,7 +66,7 @@ class PlanningInputs:
     now: Now
     members_without_cname: tuple[str, ...] = ()
     """The cluster members that are not known to support CNAME targets."""
-    undeclared: Mapping[str, Tombstone] = field(default_factory=dict)
+    expired_tombstones: Mapping[str, Tombstone] = field(default_factory=dict)
     """The undeclared names whose ``delete-after`` has passed."""
 
     def is_approved(self, id_: str) -> bool:
@@ -146,7 +146,7 @@ class ZoneDraft:
 
     def to_changes(self, diffs: Differences) -> Iterator[Change]:
         """Yield the changes of one name, with the provider's attributes that new records need."""
-        remembered = self.inputs.decisions.remembered
+        remembered = self.inputs.decisions.metadata
         for diff in diffs:
             if change := self.to_change(diff, diffs):
-                yield remembered.complete(change, self.zone, diff.balancer.lb.policy.proxied)
+                yield remembered.with_attributes(change, self.zone, diff.balancer.lb.policy.proxied)

@@ -73,7 +73,7 @@ def accept_in_order(
         return AcceptedCommand((), sentence, *affected_by(command, context))
     accepted = validate_command(command, context, now)
     effects = [*_effects(command, accepted, operator)]
-    superseded = _settled_later(command, stamp, effects, context, lease_id(token))
+    superseded = _effects_of_later_commands(command, stamp, effects, context, lease_id(token))
     if superseded and len(superseded) == len(effects):
         sentence = f"{_format(command)} is already in effect; its reason and expiry are unchanged"
         return replace(accepted, changes=(), sentence=sentence)
@@ -84,7 +84,7 @@ def accept_in_order(
     return replace(accepted, record=record)
 
 
-def _settled_later(
+def _effects_of_later_commands(
     command: Command, stamp: Stamp, effects: list[_Effect], context: CommandContext, lease: str
 ) -> list[_Effect]:
     """Return the effects that a later command has already brought about.

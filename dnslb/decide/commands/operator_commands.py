@@ -112,7 +112,7 @@ def _dispatch_command(command: Command, context: CommandContext, now: Now) -> Ac
         case "drain" | "force-up" | "force-down":
             return _override(command, command.kind, context, now)
         case "clear":
-            return _clear(command, context)
+            return _clear_overrides(command, context)
         case "pause":
             return _pause(command, context, now)
         case "resume":
@@ -120,13 +120,13 @@ def _dispatch_command(command: Command, context: CommandContext, now: Now) -> Ac
         case "approve":
             return _approve(command, context, now)
         case "drop":
-            return _drop(command, context, now)
+            return _reject_changes(command, context, now)
         case "release":
-            return _release(command, context, now)
+            return _release_name(command, context, now)
         case "sync":
             return _sync(command, context)
         case "learn":
-            return _learn(command, context)
+            return _redetect_check(command, context)
 
 
 def _require_one_argument(command: Command, expected: str) -> str:
@@ -447,7 +447,7 @@ def _check_drain(balancer: Balancer, endpoints: list[Endpoint], insist: bool) ->
         )
 
 
-def _clear(command: Command, context: CommandContext) -> AcceptedCommand:
+def _clear_overrides(command: Command, context: CommandContext) -> AcceptedCommand:
     """Clear overrides, including those of endpoints that are no longer configured."""
     argument = _require_one_argument(command, "exactly one endpoint")
     selector = normalize_selector(argument)
@@ -461,7 +461,7 @@ def _clear(command: Command, context: CommandContext) -> AcceptedCommand:
         if any(endpoint.matches_selector(selector) for endpoint in endpoints):
             matches.append((name, id_, endpoints[0]))
     if not (matches := matches or _carried_over(command, context)):
-        return _already_clear(command, context)
+        return _accept_noop_clear(command, context)
     keys = tuple(dict.fromkeys((name, id_) for name, id_, _ in matches))
     labels = join_limited(_label_endpoints(keys, context))
     sentence = f"{'override' if len(keys) == 1 else 'overrides'} cleared for {labels}"
@@ -489,7 +489,7 @@ def _override_keys(lb: str | None, context: CommandContext) -> list[tuple[str, s
     return [key for key in keys if key[0] in names]
 
 
-def _already_clear(command: Command, context: CommandContext) -> AcceptedCommand:
+def _accept_noop_clear(command: Command, context: CommandContext) -> AcceptedCommand:
     """Accept a ``clear`` that has nothing to do, so that deployment scripts can be rerun.
 
     Raises `CommandRefused` if there is no such endpoint, or if a cordon, or the override of its
@@ -525,7 +525,7 @@ def _clear_site(site: str, command: Command, context: CommandContext) -> Accepte
     subject = to_subject(site)
     keys = tuple(key for key in _override_keys(command.lb, context) if key[1] == subject)
     if not keys:
-        return _already_clear(command, context)
+        return _accept_noop_clear(command, context)
     names = {name for name, _ in keys}
     pairs = [
         (balancer, endpoint)
@@ -568,10 +568,10 @@ def _sync(command: Command, context: CommandContext) -> AcceptedCommand:
     description = join_limited(names)
     if not names:
         names, description = [*context.balancers, *context.zones], "all zones"
-    return AcceptedCommand((), f"requested a sync of {description}", reread=frozenset(names))
+    return AcceptedCommand((), f"requested a sync of {description}", reread_zones=frozenset(names))
 
 
-def _learn(command: Command, context: CommandContext) -> AcceptedCommand:
+def _redetect_check(command: Command, context: CommandContext) -> AcceptedCommand:
     """Discard a name's auto-detected check, so that it is detected from the current responses."""
     subject = _require_one_argument(command, "the name of one load balancer")
     name, lbs = to_qualified_name(subject), _resolve_load_balancers(subject, context)
@@ -730,7 +730,7 @@ def _describe_held_change(held_change: HeldChange, *, is_approved: bool = False)
     return f"change {held_change.id} to {change.key}"
 
 
-def _drop(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
+def _reject_changes(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
     held_changes = _resolve_held_changes(command, context)
     drops = tuple(Approval(h.id, command.by, now.wall, h.lb, h.kind) for h in held_changes)
     names = join_limited([_describe_held_change(h) for h in held_changes])
@@ -738,7 +738,7 @@ def _drop(command: Command, context: CommandContext, now: Now) -> AcceptedComman
     return AcceptedCommand((RejectHeldChanges(drops),), sentence, held_ids=ids)
 
 
-def _release(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
+def _release_name(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
     subject = _require_one_argument(command, "the name of one released load balancer")
     name = to_qualified_name(subject.replace('"', ""))  # A shell removes a table's quotes too.
     if (table := name.replace("discover.", 'discover."', 1) + '"') in context.missing_names:

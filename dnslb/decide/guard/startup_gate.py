@@ -32,7 +32,7 @@ class StartupGate:
         self.state = GateState.UNCONFIGURED
         self.waiting_since_mono: float | None = None
         """The start of the current wait for a full round of checks, or None."""
-        self.finished_agents = 0
+        self.finished_agent_count = 0
         """The number of agents that have finished that round."""
 
     @property
@@ -61,6 +61,6 @@ class StartupGate:
     def refresh(self, agents: AgentTracker, settings: Settings) -> None:
         """Open the gate once enough agents have finished a round of checks."""
         if self.waiting_since_mono is not None:
-            self.finished_agents = agents.count_full_rounds_since(self.waiting_since_mono)
-            if self.finished_agents >= settings.quorum:
+            self.finished_agent_count = agents.count_full_rounds_since(self.waiting_since_mono)
+            if self.finished_agent_count >= settings.quorum:
                 self.state, self.waiting_since_mono = GateState.OPEN, None

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from dnslb.model.current_time import Now
 from dnslb.model.state.stored_state import Member
 
-REPUBLISH_S_MAX = 600.0
+REPUBLISH_WINDOW_S = 600.0
 """An address that was withdrawn at most this many seconds before all addresses of its load balancer
 were down counts as part of that total outage.
 """
@@ -140,11 +140,11 @@ class OutageTracker:
         """Return, for the state store, the seconds since each address was withdrawn as unhealthy.
 
         The result also has the age of each load balancer's total outage. Entries older than
-        `REPUBLISH_S_MAX` are dropped.
+        `REPUBLISH_WINDOW_S` are dropped.
         """
         mono = now.mono
-        if self._oldest_mono < mono - REPUBLISH_S_MAX:
-            self._drop_older(mono - REPUBLISH_S_MAX)
+        if self._oldest_mono < mono - REPUBLISH_WINDOW_S:
+            self._drop_older(mono - REPUBLISH_WINDOW_S)
         ages: dict[Member, float] = {}
         # Keep this loop cheap: it runs for every commit, with up to ten thousand entries.
         for lb, failures in self._failed_addresses.items():

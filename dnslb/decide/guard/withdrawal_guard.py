@@ -23,7 +23,7 @@ from dnslb.model.state.stored_state import (
     WithdrawalWindow,
 )
 
-APPROVAL_S_MAX = 600.0
+APPROVAL_TTL_S = 600.0
 """How long an approval stays valid."""
 _OTHER_BALANCERS_KEY = ""
 """In the stored state, the address counts of all load balancers without a withdrawal are added up
@@ -87,10 +87,10 @@ class _LimitWindow:
     """The addresses withdrawn in this time window, which count against the withdrawal limits."""
     by_balancer: Counter[str] = field(default_factory=Counter)
     """For each load balancer, the number of addresses withdrawn in the current time window."""
-    sizes: Counter[str] = field(default_factory=Counter)
+    published_counts: Counter[str] = field(default_factory=Counter)
     """The number of published addresses by DNS name, counted once across providers."""
     total: int = 0
-    """The sum of ``sizes``, on which the global limit is based."""
+    """The sum of ``published_counts``, on which the global limit is based."""
     by_name: Counter[str] = field(default_factory=Counter)
     """The number of withdrawn addresses for each DNS name.
 
@@ -101,8 +101,8 @@ class _LimitWindow:
     """The withdrawn addresses that are in DNS again."""
 
     def __post_init__(self) -> None:
-        self.sizes = _merge_across_providers(self.base_counts)
-        self.total = self.sizes.total()
+        self.published_counts = _merge_across_providers(self.base_counts)
+        self.total = self.published_counts.total()
 
     def include_published(self, lb: str, published_count: int) -> None:
         """Add a load balancer's newly published addresses to the total from which the limit is
@@ -112,14 +112,14 @@ class _LimitWindow:
         limit the withdrawal of those published later.
         """
         name = plain_name(lb)
-        growth = published_count - self.sizes[name]
+        growth = published_count - self.published_counts[name]
         if growth > 0:
             # In a time window that was loaded from the store, the addresses of all names without
             # withdrawals are counted together under `_OTHER_BALANCERS_KEY`. That count may include
             # this name, so move its addresses from there instead of counting them twice.
-            already_counted = min(growth, self.sizes[_OTHER_BALANCERS_KEY])
-            self.sizes[_OTHER_BALANCERS_KEY] -= already_counted
-            self.sizes[name] += growth
+            already_counted = min(growth, self.published_counts[_OTHER_BALANCERS_KEY])
+            self.published_counts[_OTHER_BALANCERS_KEY] -= already_counted
+            self.published_counts[name] += growth
             self.total += growth - already_counted
 
     def stored_totals(self) -> dict[str, int]:
@@ -179,7 +179,7 @@ class Limit(NamedTuple):
 class HoldEpisode:
     """The held withdrawals of one RRset, from the first hold until none is left."""
 
-    number: int
+    sequence: int
     """A sequence number that is part of the held change's id, so approvals cannot be reused."""
     since_mono: float
     addresses: set[str]
@@ -229,7 +229,7 @@ class WithdrawalGuard:
         a new window are computed. This is a generator because handling thousands of withdrawals at
         once would block the event loop.
         """
-        if self._window and not self._open_window(settings, now):
+        if self._window and not self._current_window(settings, now):
             self._window = None
             self._version += 1
         ranking = sorted(withdrawals, key=lambda w: (not w.keeps_healthy, w.key))
@@ -255,11 +255,11 @@ class WithdrawalGuard:
         """
         if not (members := {(request.lb, address) for address in self._subject_to_limit(request)}):
             return True
-        if (window := self._open_window(settings, now)) is None:
+        if (window := self._current_window(settings, now)) is None:
             return False
         return members <= window.withdrawn and members.isdisjoint(window.republished)
 
-    def _open_window(self, settings: GuardSettings, now: Now) -> _LimitWindow | None:
+    def _current_window(self, settings: GuardSettings, now: Now) -> _LimitWindow | None:
         """Return the current window, or None if there is none or it has expired."""
         window = self._window
         return window if window and now.mono - window.opened_mono < settings.window_s else None
@@ -279,7 +279,7 @@ class WithdrawalGuard:
 
     def failed_in_window(self, settings: GuardSettings, now: Now) -> set[Member]:
         """Return the addresses withdrawn for failing in this window that have not recovered."""
-        window = self._open_window(settings, now)
+        window = self._current_window(settings, now)
         members = window.withdrawn if window else ()
         return set(filter(self.outages.was_withdrawn_for_failure, members))
 
@@ -290,7 +290,7 @@ class WithdrawalGuard:
         compute. It does for a name that the window has not counted, and before it holds anything.
         """
         lbs = [w.lb for w in withdrawals for _ in self._subject_to_limit(w)]
-        if not lbs or (window := self._open_window(settings, now)) is None:
+        if not lbs or (window := self._current_window(settings, now)) is None:
             return bool(lbs)
         budget = share_of(settings.max_withdraw_total, window.total) - window.withdrawn_total
         return len(lbs) > budget or not window.base_counts.keys() >= set(lbs)
@@ -403,7 +403,7 @@ class WithdrawalGuard:
         window = self._window
         held_by_key = {
             key: HeldWithdrawals(
-                e.number, max(0.0, now.mono - e.since_mono), frozenset(e.addresses)
+                e.sequence, max(0.0, now.mono - e.since_mono), frozenset(e.addresses)
             )
             for key, e in self._episodes.items()
         }
@@ -465,4 +465,4 @@ def failback_id(lb: str, address: str) -> str:
 def is_approved(operator: OperatorState, id_: str, now: Now) -> bool:
     """Return whether an operator approved exactly this change within the last ten minutes."""
     approval = operator.approvals.get(id_)
-    return approval is not None and abs(now.wall - approval.created_wall) < APPROVAL_S_MAX
+    return approval is not None and abs(now.wall - approval.created_wall) < APPROVAL_TTL_S

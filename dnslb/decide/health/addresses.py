@@ -105,7 +105,7 @@ class BalancerHealth:
         self._reported = bytearray(len(lb.endpoints))
         # The CNAME targets that resolved when their health was last known.
         self._resolved = NO_ADDRESSES
-        self.wrong_role = NO_ADDRESSES
+        self.wrong_role_addresses = NO_ADDRESSES
         """The addresses whose server reported the wrong role, and has not passed a check since."""
 
     def reconfigure(self, lb: LoadBalancer) -> None:
@@ -128,7 +128,7 @@ class BalancerHealth:
             old_times, self._since_before_reload = self._since_before_reload, {}
             self.since_wall = [old_times.get(e, now.wall) for e in self.lb.endpoints]
         old_states, self.states = self.states, bytes(map(votes.states.__getitem__, self.indexes))
-        if DOWN in self.states or self.wrong_role:
+        if DOWN in self.states or self.wrong_role_addresses:
             self._update_wrong_role(votes)
         if self.states == old_states:
             return []
@@ -136,7 +136,7 @@ class BalancerHealth:
         self.since_wall = [now.wall if p in changes else s for p, s in enumerate(self.since_wall)]
         addresses = [entry for entry in self.addresses if not changes.isdisjoint(entry.positions)]
         for entry in addresses:
-            if entry.damper.healthy_mono == -math.inf:
+            if entry.damper.last_healthy_mono == -math.inf:
                 entry.track_early_failure(old_states, self.states, now)
         return [
             change
@@ -146,7 +146,7 @@ class BalancerHealth:
         ]
 
     def _update_wrong_role(self, votes: VoteCount) -> None:
-        mismatches = set(self.wrong_role).intersection(self.dampers)
+        mismatches = set(self.wrong_role_addresses).intersection(self.dampers)
         for endpoint, index in zip(self.lb.endpoints, self.indexes, strict=True):
             if endpoint.monitor.role and votes.states[index] == UP:
                 mismatches.discard(endpoint.address)
@@ -154,7 +154,7 @@ class BalancerHealth:
                 reason = votes.details.why_down(index)
                 if reason is not None and reason.kind == "wrong-role":
                     mismatches.add(endpoint.address)
-        self.wrong_role = frozenset(mismatches) or NO_ADDRESSES
+        self.wrong_role_addresses = frozenset(mismatches) or NO_ADDRESSES
 
     def _report(self, address: MonitoredAddress, positions: Sequence[int]) -> HealthChange | None:
         """Return a change if the endpoints of one address and priority have a new state."""

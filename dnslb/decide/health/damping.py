@@ -17,19 +17,19 @@ FLAP_WINDOW_S = 600.0
 """Each period of this length without a flap halves the wait before a recovered address is
 published.
 """
-FLAP_S = 300.0
+FLAP_THRESHOLD_S = 300.0
 """A failure within this many seconds of a recovery counts as a flap.
 
 If `up-after` is configured, `FLAP_WINDOW_S` is used instead.
 """
 FAILURE_MEMORY_S = 3600.0
 """How long a failure keeps lengthening the wait before a recovered address is published."""
-WAITS_S = (0.0, 0.0, 0.5, 1.0, 2.0, UP_AFTER_S)
+RECOVERY_DELAYS_S = (0.0, 0.0, 0.5, 1.0, 2.0, UP_AFTER_S)
 """The wait before a recovered address is published, indexed by its number of recent failures.
 
 It applies only if the address has not flapped and `up-after` is not set.
 """
-_FAILURES_MAX = len(WAITS_S) - 1
+_FAILURES_MAX = len(RECOVERY_DELAYS_S) - 1
 
 DampedState = Literal["healthy", "unhealthy", "unknown"]
 
@@ -59,7 +59,7 @@ class FlapDamper:
     since_wall: float = 0.0
     settled: Literal["healthy", "unhealthy"] | None = None
     """The state in effect; None until the first state has lasted long enough."""
-    healthy_mono: float = float("-inf")
+    last_healthy_mono: float = float("-inf")
     """When the address was last known to be healthy."""
     early_failure_mono: float = float("-inf")
     """When a passing check of the address failed, if the address had not become healthy yet."""
@@ -80,7 +80,7 @@ class FlapDamper:
     @property
     def working_mono(self) -> float:
         """When the address was last seen to work, even if some checks had no result; else -inf."""
-        return max(self.healthy_mono, self.early_failure_mono)
+        return max(self.last_healthy_mono, self.early_failure_mono)
 
     def flap_count(self, mono: float) -> int:
         """Return the flap count, reduced by one for each `FLAP_WINDOW_S` since the last flap."""
@@ -96,7 +96,7 @@ class FlapDamper:
         flaps = self.flap_count(mono)
         is_recovering = self.settled == "unhealthy" and not self.is_overridden
         if policy.returns_at_once and is_recovering and not flaps:
-            return WAITS_S[self.recent_failure_count(mono)]
+            return RECOVERY_DELAYS_S[self.recent_failure_count(mono)]
         base_s = float(policy.up_after_s)
         backoff_s = base_s * 2.0 ** min(flaps, 30)
         return max(base_s, min(backoff_s, UP_AFTER_S_MAX))
@@ -148,7 +148,7 @@ class FlapDamper:
                 if self.settled == "unhealthy" and not (self.is_planned or self.is_overridden):
                     self.recovered_mono = now.mono
                 self.settled = "healthy"
-            self.healthy_mono = now.mono
+            self.last_healthy_mono = now.mono
         elif self.state == "down" and self.settled != "unhealthy":
             due_mono = self.since_mono + policy.down_after_s
             if now.mono < due_mono:
@@ -160,10 +160,10 @@ class FlapDamper:
 
     def _record_loss_of_health(self, policy: Policy, mono: float) -> None:
         """Record that a healthy address failed, and count a flap if it had just recovered."""
-        self.healthy_mono = self.since_mono
+        self.last_healthy_mono = self.since_mono
         if self.is_planned:
             return
-        flap_s = FLAP_S if policy.returns_at_once else FLAP_WINDOW_S
+        flap_s = FLAP_THRESHOLD_S if policy.returns_at_once else FLAP_WINDOW_S
         if self.recovered_mono is not None and mono - self.recovered_mono <= flap_s:
             self.flaps = min(self.flap_count(mono) + 1, _flaps_max(policy))
             self.flaps_changed_mono = mono

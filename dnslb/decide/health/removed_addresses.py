@@ -51,16 +51,16 @@ def removed_endpoints(
     for endpoint in (*old_lb.endpoints, *old_lb.removed):
         if endpoint.address in removed_addresses and endpoint.address not in old_lb.visits.unseen:
             by_address.setdefault(endpoint.address, []).append(endpoint)
-    templates = _model_endpoints(lb)
+    templates = _template_endpoints(lb)
     return tuple(
         endpoint
         for address in sorted(removed_addresses)
         if rtype_of(address) in lb.rtypes
-        for endpoint in by_address.get(address) or _borrow_checks(templates, address)
+        for endpoint in by_address.get(address) or _copy_checks(templates, address)
     )
 
 
-def _model_endpoints(lb: LoadBalancer) -> list[Endpoint]:
+def _template_endpoints(lb: LoadBalancer) -> list[Endpoint]:
     """Return the endpoints of one address of the best priority whose checks could suit another."""
     templates = (pattern for source in lb.missing for pattern in source.patterns)
     best_priority = min((entry.priority for entry in (*lb.endpoints, *templates)), default=0)
@@ -74,7 +74,7 @@ def _model_endpoints(lb: LoadBalancer) -> list[Endpoint]:
     return [endpoint for endpoint in candidates if endpoint.address == candidates[0].address]
 
 
-def _borrow_checks(templates: list[Endpoint], address: str) -> Iterator[Endpoint]:
+def _copy_checks(templates: list[Endpoint], address: str) -> Iterator[Endpoint]:
     for entry in templates:
         cname = entry.monitor.cname and replace(entry.monitor.cname, target=address)
         yield Endpoint(replace(entry.monitor, host=address, cname=cname), address, entry.priority)

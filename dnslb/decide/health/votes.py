@@ -79,9 +79,9 @@ class AgentState:
 
     report: Report | None = None
     seen_mono: float = float("-inf")
-    until_mono: float = float("-inf")
+    expires_mono: float = float("-inf")
     """When the report expires."""
-    complete_mono: float = float("-inf")
+    full_round_mono: float = float("-inf")
     """When the agent last reported a full round of checks."""
     skews: deque[float] = field(default_factory=lambda: deque(maxlen=_SKEW_SAMPLES))
     is_fresh: bool = False
@@ -92,8 +92,8 @@ class AgentState:
     is_isolated: bool = False
     """Whether the agent reaches none of the anchors (reference hosts), and so has no vote."""
     votes: bytes = b""
-    """The agent's votes, one byte per monitor, in the order of ``votes_list``."""
-    votes_list: MonitorList | None = None
+    """The agent's votes, one byte per monitor, in the order of ``votes_monitor_list``."""
+    votes_monitor_list: MonitorList | None = None
     are_anchors_failing: bool = False
     """Whether the agent may be losing its network, because none of its anchors is both up and
     passing its latest check.
@@ -212,7 +212,7 @@ class AgentTracker:
         for agent in self.by_name.values():
             agent.is_isolated = agent.is_isolated and has_anchors
             if agent.report is not None:
-                agent.until_mono = fresh_until(agent.report, agent.skew_s, self._age_s_max)
+                agent.expires_mono = fresh_until(agent.report, agent.skew_s, self._age_s_max)
                 self._update_anchor_state(agent)
 
     def add_report(self, report: Report) -> bool:
@@ -234,13 +234,13 @@ class AgentTracker:
         had_votes = self._anchors and agent.report is not None and not agent.is_isolated
         old_votes = self.votes_of(agent) if had_votes else None
         agent.report, agent.seen_mono = report, max(seen_mono, agent.seen_mono)
-        agent.votes_list = None
-        agent.until_mono = fresh_until(report, agent.skew_s, self._age_s_max)
+        agent.votes_monitor_list = None
+        agent.expires_mono = fresh_until(report, agent.skew_s, self._age_s_max)
         self._update_anchor_state(agent)
         if self._anchors:
             self._mark_unconfirmed_failures(agent, old_votes, report.arrived_mono)
-        if report.complete and report.arrived_mono < agent.until_mono and not agent.is_isolated:
-            agent.complete_mono = report.arrived_mono
+        if report.complete and report.arrived_mono < agent.expires_mono and not agent.is_isolated:
+            agent.full_round_mono = report.arrived_mono
         return True
 
     def _note_changed_reasons(self, old_report: Report | None, report: Report) -> None:
@@ -287,7 +287,7 @@ class AgentTracker:
             for deadline in [deadline for deadline in agent.unconfirmed if deadline <= now.mono]:
                 del agent.unconfirmed[deadline]
             is_fresh = (
-                agent.report is not None and now.mono < agent.until_mono and not agent.is_isolated
+                agent.report is not None and now.mono < agent.expires_mono and not agent.is_isolated
             )
             if is_fresh != agent.is_fresh:
                 agent.is_fresh = is_fresh
@@ -361,9 +361,9 @@ class AgentTracker:
     def votes_of(self, agent: AgentState) -> bytes:
         """Return the agent's votes in the order of the current monitor list."""
         assert agent.report is not None
-        if agent.votes_list is not self._monitors:
+        if agent.votes_monitor_list is not self._monitors:
             agent.votes = _remap_votes(agent.report, self._monitors)
-            agent.votes_list = self._monitors
+            agent.votes_monitor_list = self._monitors
         return agent.votes
 
     def _mark_suspects(self) -> None:
@@ -394,11 +394,11 @@ class AgentTracker:
         This is called after a long stall of the event loop.
         """
         for agent in self.by_name.values():
-            agent.complete_mono = float("-inf")
+            agent.full_round_mono = float("-inf")
 
     def count_full_rounds_since(self, since_mono: float) -> int:
         """Return how many agents have reported a full round of checks since ``since_mono``."""
-        return sum(agent.complete_mono >= since_mono for agent in self.by_name.values())
+        return sum(agent.full_round_mono >= since_mono for agent in self.by_name.values())
 
     def next_expiry(self) -> float | None:
         """Return the next time at which the vote count can change without a new report.
@@ -410,14 +410,14 @@ class AgentTracker:
         confirmations = [deadline for agent in fresh for deadline in agent.unconfirmed]
         confirmations += [agent.recovering_until_mono for agent in fresh if agent.unconfirmed]
         deadlines = [deadline for deadline in confirmations if deadline > self._refreshed_mono]
-        return min([*(agent.until_mono for agent in fresh), *deadlines], default=None)
+        return min([*(agent.expires_mono for agent in fresh), *deadlines], default=None)
 
     def count(self, votes: Iterable[bytes]) -> VoteCount:
         """Tally the ``votes`` that `refresh` returned into a majority state for each monitor."""
         tally = count_votes(votes, len(self._monitors), len(self.by_name))
         return replace(tally, details=self.details())
 
-    def count_as_cast(self, tally: VoteCount) -> VoteCount:
+    def raw_vote_count(self, tally: VoteCount) -> VoteCount:
         """Return the tally ``tally``, but with the "down" votes that wait for the anchors."""
         if not self._has_unconfirmed():
             return tally
@@ -460,7 +460,7 @@ def _remap_votes(report: Report, monitors: MonitorList) -> bytes:
 
 _IS_UP = bytes(vote == UP for vote in range(256))
 _IS_DOWN = bytes(vote == DOWN for vote in range(256))
-_NOT_ZERO = re.compile(rb"[^\0]")
+_NONZERO_BYTE = re.compile(rb"[^\0]")
 
 
 @dataclass(frozen=True, slots=True)
@@ -494,7 +494,7 @@ class VoteCount:
         diff_mask = 0
         for new, old in ((self.ups, old_count.ups), (self.downs, old_count.downs)):
             diff_mask |= int.from_bytes(new) ^ int.from_bytes(old[:size].ljust(size, b"\0"))
-        return [match.start() for match in _NOT_ZERO.finditer(diff_mask.to_bytes(size))]
+        return [match.start() for match in _NONZERO_BYTE.finditer(diff_mask.to_bytes(size))]
 
 
 @cache

@@ -130,7 +130,7 @@ class Balancer:
             return has_moved
         if self.is_evaluated:
             self._replacements.note_removed(self.lb, lb, self.unhealthy_addresses | self.excluded)
-        self._replacements.note_added(self.lb, lb, self.desired.awaited)
+        self._replacements.note_added(self.lb, lb, self.desired.awaited_addresses)
         self.health.reconfigure(lb)
         self.lb, self.freeze_cause = lb, lb.fault or None
         return True
@@ -166,7 +166,7 @@ class Balancer:
         self.relieved = self._failback.find_relieved(states.candidates, desired.addresses, forced)
 
         self.overrides.forget_standbys(self.healthy, desired.addresses)
-        is_overdue = self._replacements.is_overdue(desired.awaited, context)
+        is_overdue = self._replacements.is_overdue(desired.awaited_addresses, context)
         overall_state = self._overall_state(states.candidates)
         is_new = overall_state == "unknown" and self._awaits_first_health(states, context)
         self.due_mono = context.due_mono if context.due_mono < math.inf else None
@@ -188,7 +188,7 @@ class Balancer:
             recovery.on_some_healthy(self.lb, self.healthy, self.desired.addresses, context)
         elif self.dampers and not self.unknown:
             withdrawn_s = recovery.on_all_down(self.lb.name, context)
-            for address in self.health.wrong_role:
+            for address in self.health.wrong_role_addresses:
                 withdrawn_s.pop(address, None)
             history = history._replace(withdrawn_s=withdrawn_s)
         return history._replace(recovering=recovery.recovering) if recovery.recovering else history
@@ -224,7 +224,7 @@ class Balancer:
             return False
         due_mono = min(self._first_check_due_mono, context.now.mono + _FIRST_CHECK_WAIT_S)
         self._first_check_due_mono = due_mono
-        context.evaluate_at(due_mono)
+        context.schedule_evaluation(due_mono)
         return context.now.mono < due_mono
 
 

@@ -64,7 +64,7 @@ class BalancerSet:
         self.by_name: dict[str, Balancer] = {}
         self.flapped_names: dict[str, None] = {}
         """The names of the load balancers in which an address has flapped, as an ordered set."""
-        self.queue = WorkQueue(zones.has_addresses, zones.of_owner)
+        self.queue = WorkQueue(zones.has_addresses, zones.name_zones)
         """The load balancers to evaluate as soon as possible."""
         self.due_times = DueTimes()
         """When each load balancer must be evaluated again, even if none of its inputs change."""
@@ -103,7 +103,7 @@ class BalancerSet:
                 or lb.removed
             ):
                 changed_names.append(lb.name)
-            balancer.zone = self._zones.of_owner.get(lb.name)
+            balancer.zone = self._zones.name_zones.get(lb.name)
             self.by_name[lb.name] = balancer
             for index in {*indexes, *(monitors.index_of[one.monitor] for one in lb.removed)}:
                 self._names_by_monitor[index].append(lb.name)
@@ -168,7 +168,7 @@ class BalancerSet:
             previously_healthy = balancer.healthy
             balancer.view = self._evaluate_one(balancer, now, reads_zones)
             has_healthy_changed |= balancer.healthy != previously_healthy
-            has_withdrawn = reads_zones and bool(balancer.view.watched)
+            has_withdrawn = reads_zones and bool(balancer.view.watched_ips)
             self._zones.note_withdrawn(balancer.lb.name, has_withdrawn=has_withdrawn)
             yield
         self._listener.on_pass_ended(has_healthy_changed, now)
@@ -189,7 +189,7 @@ class BalancerSet:
             outages=decisions.guard.outages,
             published=published,
             owned=owned_addresses or (),
-            empty_sources=decisions.remembered.empty_sources(name),
+            empty_sources=decisions.metadata.empty_sources(name),
             reads_zones=reads_zones,
             now=now,
             started_mono=self._started_mono,
@@ -221,12 +221,12 @@ class BalancerSet:
         times = {**balancer.removed_while_down, **dict.fromkeys(down, now.wall + _REMOVED_WATCH_S)}
         recent = {a: until for a, until in times.items() if until > now.wall and a not in dampers}
         balancer.removed_while_down = recent
-        withdrawn = self._store.decisions.remembered.withdrawn
+        withdrawn = self._store.decisions.metadata.withdrawn
         stored = (entry for t in lb.rtypes for entry in withdrawn.get(RRsetKey(lb.name, t), ()))
         for address, until_wall in (*recent.items(), *stored):
             if until_wall > now.wall and address not in dampers and rtype_of(address) in lb.rtypes:
                 context.recently_removed += (address,)
-                context.evaluate_at(now.mono + until_wall - now.wall + 1)
+                context.schedule_evaluation(now.mono + until_wall - now.wall + 1)
 
     def _published_addresses(
         self, name: str, owned: tuple[str, ...] | None, reads_zones: bool

@@ -26,7 +26,7 @@ from dnslb.decide.selection.cordons import CordonExemption, cordon_exemptions
 from dnslb.decide.selection.inputs import (
     AddressCandidate,
     AddressState,
-    LastResort,
+    LastResortReason,
     best_healthy_priority,
 )
 from dnslb.decide.selection.overrides import EndpointOverrides, effective_override, find_override
@@ -94,11 +94,11 @@ def _damped_health(
         # A failure during an override or a cordon is planned, and does not count as a flap.
         damper.set_state(vote, now, is_overridden=kind is not None or address in cordoned)
         if (due_mono := damper.settle(lb.policy, in_dns, now)) is not None:
-            context.evaluate_at(due_mono)
+            context.schedule_evaluation(due_mono)
         state, last_resort = _overrides(damper.damped_state, kind, own, address in unapproved)
         is_rising = state == "unknown" and vote == "up"
         wait_s = damper.up_after_s(lb.policy, now.mono) if is_rising else 0.0
-        healthy_mono = damper.healthy_mono
+        healthy_mono = damper.last_healthy_mono
         candidates.append(
             AddressCandidate(address, priority, state, in_dns, healthy_mono, last_resort, wait_s)
         )
@@ -107,7 +107,7 @@ def _damped_health(
 
 def _overrides(
     health: DampedState, kind: str | None, own: EndpointOverrides, needs_approval: bool
-) -> tuple[AddressState, LastResort | None]:
+) -> tuple[AddressState, LastResortReason | None]:
     """Apply the ``kind`` of override in effect for an address; ``own`` has all of its overrides."""
     if kind == "force-down":
         return "forced-down", None

@@ -34,7 +34,7 @@ class EvaluationContext:
     recently_removed: tuple[str, ...] = ()
     """`LoadBalancerView.recently_removed`."""
 
-    def evaluate_at(self, mono: float) -> None:
+    def schedule_evaluation(self, mono: float) -> None:
         """Schedule another evaluation, unless ``mono`` has passed or one is due earlier."""
         if self.now.mono < mono < self.due_mono:
             self.due_mono = mono

@@ -19,12 +19,12 @@ import math
 from collections.abc import Callable, Sequence
 from typing import Literal
 
-from dnslb.decide.guard.total_outages import RECOVERY_GRACE_S, REPUBLISH_S_MAX
+from dnslb.decide.guard.total_outages import RECOVERY_GRACE_S, REPUBLISH_WINDOW_S
 from dnslb.decide.selection.inputs import AddressCandidate, SelectionInput, required_minimums
 from dnslb.decide.selection.result import DesiredAddresses, Rule, Why
 from dnslb.model.balancers.loadbalancer import ADDRESSES_MAX, rtype_of
 
-Condition = Literal["some-healthy", "unknown", "all-down"]
+HealthCondition = Literal["some-healthy", "unknown", "all-down"]
 SelectionRule = Callable[[SelectionInput, DesiredAddresses], DesiredAddresses]
 
 
@@ -37,7 +37,7 @@ def choose_addresses(lb: SelectionInput) -> DesiredAddresses:
     return desired
 
 
-def _condition_of(lb: SelectionInput) -> Condition:
+def _condition_of(lb: SelectionInput) -> HealthCondition:
     if lb.healthy_priority < math.inf:
         return "some-healthy"
     if lb.history.missing_sources or any(c.state == "unknown" for c in lb.candidates):
@@ -164,12 +164,12 @@ def when_all_down(lb: SelectionInput, _: DesiredAddresses) -> DesiredAddresses:
 def republish_withdrawn(lb: SelectionInput, desired: DesiredAddresses) -> DesiredAddresses:
     """If the records are kept, publish again the addresses that were withdrawn last.
 
-    They must have been withdrawn as unhealthy at most `REPUBLISH_S_MAX` before the total outage,
+    They must have been withdrawn as unhealthy at most `REPUBLISH_WINDOW_S` before the total outage,
     and not be drained or forced down (`safety.md` 4.9). This never mixes priorities that were
     not mixed before; see `_priorities_to_republish`.
     """
     eligible = [c for c in lb.candidates if not c.is_excluded]
-    recent = {a for a, age_s in lb.history.withdrawn_s.items() if age_s <= REPUBLISH_S_MAX}
+    recent = {a for a, age_s in lb.history.withdrawn_s.items() if age_s <= REPUBLISH_WINDOW_S}
     withdrawn = [c for c in eligible if c.address in recent and not c.published]
     if desired.rule != "keep" or not withdrawn:
         return desired
@@ -231,7 +231,7 @@ def _without_excluded(lb: SelectionInput, addresses: tuple[str, ...]) -> tuple[s
     return tuple(a for a in addresses if a not in excluded) or addresses
 
 
-ADDRESS_RULES: Sequence[tuple[SelectionRule, Sequence[Condition]]] = (
+ADDRESS_RULES: Sequence[tuple[SelectionRule, Sequence[HealthCondition]]] = (
     (best_priority, ["some-healthy"]),
     (recovery_grace, ["some-healthy"]),
     (min_published, ["some-healthy"]),
@@ -264,7 +264,7 @@ def keep_target_until_replaced(lb: SelectionInput, desired: DesiredAddresses) ->
     new_targets, sources = lb.replacements(lb.active_priority - 1)
     if not (new_targets or sources):
         return desired
-    desired = DesiredAddresses(removed_targets, "replacement", awaited=tuple(new_targets))
+    desired = DesiredAddresses(removed_targets, "replacement", awaited_addresses=tuple(new_targets))
     return desired.because(Why.AWAITING_TARGET, removed_targets, sources)
 
 
@@ -279,7 +279,7 @@ def preferred_target(lb: SelectionInput) -> AddressCandidate:
     return min(lb.serving, key=lambda c: (c.priority, not c.published))
 
 
-CNAME_RULES: Sequence[tuple[SelectionRule, Sequence[Condition]]] = (
+CNAME_RULES: Sequence[tuple[SelectionRule, Sequence[HealthCondition]]] = (
     (best_target, ["some-healthy"]),
     (keep_target_until_replaced, ["some-healthy"]),
     (keep_target, ["unknown", "all-down"]),

@@ -94,7 +94,7 @@ def wait_for_primary(
         return desired
     if context.now.mono >= until_mono:
         return desired
-    context.evaluate_at(until_mono)
+    context.schedule_evaluation(until_mono)
     return DesiredAddresses(lb.published or (), "unknown").because(Why.AWAITING_PRIMARY, awaited)
 
 

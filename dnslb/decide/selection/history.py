@@ -56,7 +56,7 @@ class OutageRecovery:
                 self.recovering = frozenset(desired).union(context.published or ())
                 self._until_mono = now_mono + lb.policy.up_after_s + RECOVERY_GRACE_S
             if now_mono < self._until_mono and not 0 < lb.policy.enough <= len(healthy):
-                context.evaluate_at(self._until_mono)
+                context.schedule_evaluation(self._until_mono)
                 return
             context.outages.end_total_outage(lb.name)
         self.recovering, self._until_mono = NO_ADDRESSES, None
@@ -151,7 +151,7 @@ class Replacements:
         checked_addresses = {*unconfigured, *(endpoint.address for endpoint in lb.removed)}
         removed.note_overridden(overridden_removed(health, context))
         removed.update(lb, checked_addresses, context.votes, now_mono)
-        context.evaluate_at(removed.due_mono)
+        context.schedule_evaluation(removed.due_mono)
         owned_addresses = [a for a in unconfigured if a in context.owned]
         dropped = removed.dropped(lb, owned_addresses, context.empty_sources)
         awaits_sources = not dampers or set(unconfigured).difference(removed.failed, dropped)
@@ -167,7 +167,7 @@ class Replacements:
         """Time the wait for the ``awaited`` replacements, and return whether it is too long."""
         overdue_mono = min(self._overdue_mono, context.now.mono + _REPLACEMENT_WAIT_S_MAX)
         self._overdue_mono = overdue_mono if awaited else math.inf
-        context.evaluate_at(self._overdue_mono)
+        context.schedule_evaluation(self._overdue_mono)
         return context.now.mono >= self._overdue_mono
 
 

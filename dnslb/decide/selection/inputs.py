@@ -13,7 +13,7 @@ AddressState = Literal["healthy", "unknown", "unhealthy", "drained", "forced-dow
 
 An address that is forced up is healthy. One that is cordoned or awaits failback is drained.
 """
-LastResort = Literal["site-drained", "awaiting-failback"]
+LastResortReason = Literal["site-drained", "awaiting-failback"]
 """Why an address that passes its checks may be published only if no other address is healthy."""
 
 
@@ -28,7 +28,7 @@ class AddressCandidate(NamedTuple):
     """Whether the address is currently in DNS."""
     healthy_mono: float
     """When the address was last known to be healthy, on the monotonic clock."""
-    last_resort: LastResort | None = None
+    last_resort: LastResortReason | None = None
     """If set, the state is "drained", or "healthy" while the address serves as the last resort."""
     up_after_s: float = 0.0
     """How long a new address must stay up, while it is waiting for its first health state."""

@@ -61,7 +61,7 @@ class DesiredAddresses(NamedTuple):
     """The addresses in the order of the configuration."""
     rule: Rule = "unknown"
     reasons: tuple[SelectionReason, ...] = ()
-    awaited: tuple[str, ...] = ()
+    awaited_addresses: tuple[str, ...] = ()
     """The new addresses of unknown health, for which removed addresses stay in DNS."""
 
     @property
@@ -77,7 +77,7 @@ class DesiredAddresses(NamedTuple):
     ) -> DesiredAddresses:
         """Return this selection with one more reason."""
         reasons = (*self.reasons, SelectionReason(effect, subjects, sources, self.addresses))
-        return DesiredAddresses(self.addresses, self.rule, reasons, self.awaited)
+        return DesiredAddresses(self.addresses, self.rule, reasons, self.awaited_addresses)
 
     def omission_reasons(self, addresses: frozenset[str]) -> dict[str, Why]:
         """Map each of ``addresses`` that is not selected to the step that left it out."""

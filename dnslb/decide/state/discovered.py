@@ -24,7 +24,7 @@ class DiscoveredEndpoints:
 
     def __init__(self) -> None:
         # The stored endpoints, by discovery source.
-        self.active: DiscoveredTargets = {}
+        self.targets: DiscoveredTargets = {}
         self._unstored_targets: dict[str, tuple[Target, ...]] = {}
         self._last_compared_settings: Settings | None = None
         self._ticket: int | None = None
@@ -36,7 +36,7 @@ class DiscoveredEndpoints:
 
     def adopt(self, targets: DiscoveredTargets) -> bool:
         """Put the stored endpoints into effect, and return whether they changed."""
-        previous_targets, self.active = self.active, targets
+        previous_targets, self.targets = self.targets, targets
         return targets != previous_targets
 
     def on_lease_lost(self) -> None:
@@ -58,12 +58,12 @@ class DiscoveredEndpoints:
         changes: dict[str, tuple[Target, ...] | None] = {
             source: targets or None
             for source, targets in self._unstored_targets.items()
-            if _is_configured(source, settings) and self.active.get(source, ()) != targets
+            if _is_configured(source, settings) and self.targets.get(source, ()) != targets
         }
         if is_cleanup_due:
             self._last_compared_settings = settings
             owned_sources = {DECLARED + plain_name(key.name) for key in store.decisions.owned}
-            unused = self.active.keys() - owned_sources
+            unused = self.targets.keys() - owned_sources
             changes |= dict.fromkeys(sorted(s for s in unused if not _is_configured(s, settings)))
         self._unstored_targets.clear()
         changes |= store.undeclared.changes_for(changes, settings, now)

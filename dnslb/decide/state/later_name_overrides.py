@@ -54,7 +54,7 @@ def overrides_for_later_names(overrides: Overrides, settings: Settings) -> Itera
         covered = set(override.covered)
         if later := [key for key in keys[override.address] if key[0] not in covered]:
             yield replace(override, covered=tuple(sorted(covered.union(lb for lb, _ in later))))
-            yield from _copies(override, later, overrides, settings)
+            yield from _override_copies(override, later, overrides, settings)
 
 
 def _keys_by_address(addresses: set[str], settings: Settings) -> dict[str, list[tuple[str, str]]]:
@@ -66,7 +66,7 @@ def _keys_by_address(addresses: set[str], settings: Settings) -> dict[str, list[
     return keys
 
 
-def _copies(
+def _override_copies(
     original: Override, keys: list[tuple[str, str]], overrides: Overrides, settings: Settings
 ) -> Iterator[Override]:
     """Yield a copy of ``original`` for each of ``keys`` that has no override at least as new."""

@@ -71,7 +71,7 @@ def inherited_overrides(
             (name, subject): provider
             for provider, name in present.items()
             if provider not in decided and name != override.lb
-            for subject in _same_server(override, settings.by_name[name], settings)
+            for subject in _same_server_targets(override, settings.by_name[name], settings)
         }
         if targets or must_record:
             covered_providers = tuple(sorted({*decided, *targets.values()}))
@@ -84,7 +84,7 @@ def inherited_overrides(
     return tuple((originals | copies).values())
 
 
-def _same_server(override: Override, lb: LoadBalancer, settings: Settings) -> list[str]:
+def _same_server_targets(override: Override, lb: LoadBalancer, settings: Settings) -> list[str]:
     """Return the override targets in ``lb`` that refer to the same server as ``override``.
 
     ``override`` belongs to the load balancer with the same DNS name at another provider.

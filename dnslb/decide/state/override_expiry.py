@@ -14,7 +14,7 @@ from dnslb.model.operator_commands import OperatorState, Override, Pause
 
 CLOCK_TRUST_DELAY_S = 60.0
 """The wall clock is trusted this many seconds after startup or after its last step."""
-JUMP_S_MIN = 10.0
+CLOCK_STEP_S_MIN = 10.0
 """The smallest clock change that counts as a step.
 
 Slewing moves the clock by up to 1.8 s per hour, and an hour can pass between two checks.
@@ -32,7 +32,7 @@ Copies of the override that other providers inherited have the same pair.
 class OverrideExpiry:
     """Computes the remaining time of overrides and pauses from the wall and boot clocks.
 
-    Call `detect_clock_step` in every pass, and `adopt` with every new stored state.
+    Call `detect_clock_step` in every pass, and `start_timers` with every new stored state.
     """
 
     def __init__(self) -> None:
@@ -46,12 +46,12 @@ class OverrideExpiry:
         """Return by how many seconds the wall clock was stepped since the last call, or 0."""
         last, self._last_reading = self._last_reading, now
         jump_s = 0.0 if last is None else (now.wall - last.wall) - (now.boot - last.boot)
-        if last is not None and abs(jump_s) < JUMP_S_MIN:
+        if last is not None and abs(jump_s) < CLOCK_STEP_S_MIN:
             return 0.0
         self.clock_trusted_boot = now.boot + CLOCK_TRUST_DELAY_S
         return jump_s
 
-    def adopt(self, operator: OperatorState, now: Now, *, is_first_load: bool) -> None:
+    def start_timers(self, operator: OperatorState, now: Now, *, is_first_load: bool) -> None:
         """Start timing the overrides and pauses that are new in ``operator``.
 
         ``is_first_load`` means that they predate this process, so their elapsed time is unknown.

@@ -33,11 +33,11 @@ def rematched_overrides(overrides: Overrides, settings: Settings) -> Iterator[Ov
     for one in overrides.values():
         # An earlier release stored this override, or a later force-up of its address.
         is_old = not one.match or one.created_wall < forced_wall.get((one.lb, one.target), 0.0)
-        if (updated_override := _rematched(one, settings, is_old=is_old)) != one:
+        if (updated_override := _rematch_override(one, settings, is_old=is_old)) != one:
             yield updated_override
 
 
-def _rematched(one: Override, settings: Settings, *, is_old: bool) -> Override:
+def _rematch_override(one: Override, settings: Settings, *, is_old: bool) -> Override:
     lb = settings.by_name.get(one.lb)
     if lb and not one.first_checks and one.endpoint in lb.checks_by_address:
         one = replace(one, first_checks=lb.checks_by_address[one.endpoint])

@@ -26,7 +26,7 @@ _PROPAGATION_S_MAX = 600.0
 """How long a withdrawal is remembered beyond its TTL, because name servers may apply it late."""
 
 
-class RecordMemory:
+class RecordMetadata:
     """The last known proxy setting of each name, and the attributes of each record."""
 
     def __init__(self, owned: Mapping[RRsetKey, OwnedRRset]) -> None:
@@ -136,7 +136,7 @@ class RecordMemory:
         old_key, self._carrier = self._carrier, next(iter(owned), None) if self.released else None
         return [key for key in (old_key, self._carrier) if key is not None]
 
-    def complete(self, change: Change, zone: ZoneState, configured: bool | None) -> Change:
+    def with_attributes(self, change: Change, zone: ZoneState, configured: bool | None) -> Change:
         """Return ``change`` with the proxy setting and the attributes that new records need.
 
         ``configured`` is the value of ``proxied`` in the load balancer's configuration. That value

@@ -13,20 +13,20 @@ from typing import NamedTuple
 from msgspec import UNSET
 
 from dnslb.decide.events_and_actions import Action, Commit
-from dnslb.decide.guard.withdrawal_guard import APPROVAL_S_MAX, WithdrawalGuard
+from dnslb.decide.guard.withdrawal_guard import APPROVAL_TTL_S, WithdrawalGuard
 from dnslb.decide.state.later_name_overrides import overrides_for_later_names
 from dnslb.decide.state.new_provider_overrides import inherited_overrides
 from dnslb.decide.state.override_expiry import OverrideExpiry
 from dnslb.decide.state.override_tracking import rematched_overrides
-from dnslb.decide.state.record_attributes import RecordMemory
+from dnslb.decide.state.record_attributes import RecordMetadata
 from dnslb.decide.state.undeclared_names import UndeclaredNames
 from dnslb.decide.zones.failure_backoff import RetryBackoff
 from dnslb.model.balancers.loadbalancer import LoadBalancer
-from dnslb.model.balancers.provider_suffix_rules import PLACE_OF_ALL, ZoneHolder
+from dnslb.model.balancers.provider_suffix_rules import ALL_ZONES_KEY, ZoneHolder
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RecordAttributes, RRset, RRsetKey
-from dnslb.model.names import of_closest_zone, plain_name
+from dnslb.model.names import lookup_by_zone, plain_name
 from dnslb.model.operator_commands import (
     Approve,
     ClearOverrides,
@@ -95,7 +95,7 @@ class WriteAheadState:
         self._owned_changes: dict[RRsetKey, OwnedRRset | None] = {}
         self._configured_settings = self._settings = Settings()
         # Where each zone's owned records were written (provider, server, account and owner id). The
-        # key `PLACE_OF_ALL` has the default.
+        # key `ALL_ZONES_KEY` has the default.
         self._zone_locations: dict[str, str] = {}
         self._zone_locations_changed: dict[str, str] = {}
         self._zone_holders: dict[str, ZoneHolder] = {}
@@ -113,7 +113,7 @@ class WriteAheadState:
         self.load_count = 0
         self.emptied_names: set[str] = set()
         """The names from which an owned RRset was removed during this process's lifetime."""
-        self.remembered = RecordMemory({})
+        self.metadata = RecordMetadata({})
 
     @property
     def owned(self) -> Mapping[RRsetKey, OwnedRRset]:
@@ -145,7 +145,7 @@ class WriteAheadState:
         self.load_count += 1
         self.emptied_names.update(key.name for key in self._owned.keys() - checkpoint.owned.keys())
         self._owned = dict(checkpoint.owned)
-        self.remembered = RecordMemory(self._owned)
+        self.metadata = RecordMetadata(self._owned)
         self._zone_locations = dict(checkpoint.places)
         self._zone_holders = dict(checkpoint.naming)
         self._ownership_in_doubt = {}
@@ -202,18 +202,18 @@ class WriteAheadState:
         naming = self._settings.naming
         if not default or not (self._owned or self._zone_locations or self._zone_holders or naming):
             return
-        is_all_default = self._zone_locations == {PLACE_OF_ALL: default} and not self._zone_holders
+        is_all_default = self._zone_locations == {ALL_ZONES_KEY: default} and not self._zone_holders
         if is_all_default and not self._settings.are_zones_partitioned:
             return
-        previous_default = self._zone_locations.get(PLACE_OF_ALL, "")
-        locations = {PLACE_OF_ALL: default}
+        previous_default = self._zone_locations.get(ALL_ZONES_KEY, "")
+        locations = {ALL_ZONES_KEY: default}
         old_holders = {} if naming else self._zone_holders
         for key, owned in list(self._owned.items()):
             current_location = self._location_of(owned.zone)
             # Older releases did not store where a record was written, so assume the current server
             # and account.
             location = self._zone_locations.get(owned.zone, previous_default) or current_location
-            holder = of_closest_zone(plain_name(owned.zone), old_holders) if old_holders else None
+            holder = lookup_by_zone(plain_name(owned.zone), old_holders) if old_holders else None
             if location != current_location and holder is not None and holder.is_final:
                 # Stop owning this record. The zone had several named providers, and now has a
                 # single one. The ownership marker had our owner id at each of them, so it cannot
@@ -299,7 +299,7 @@ class WriteAheadState:
 
     def set_owned(self, key: RRsetKey, owned: OwnedRRset | None) -> None:
         """Record an RRset as owned, or as no longer owned if None; the next commit stores this."""
-        owned = owned and self.remembered.annotate(key, owned)
+        owned = owned and self.metadata.annotate(key, owned)
         known = self._owned.get(key)
         if owned and known and known.created and not owned.created and known.zone == owned.zone:
             owned = replace(owned, created=True)
@@ -310,14 +310,14 @@ class WriteAheadState:
         if owned is None:
             ttl = self._owned.pop(key).ttl
             if key.name not in self._settings.by_name:
-                self.remembered.note_released(key, ttl)
+                self.metadata.note_released(key, ttl)
             self.emptied_names.add(key.name)
-            self.remembered.forget(key)
+            self.metadata.forget(key)
         else:
             self._owned[key] = owned
         self._owned_changes[key] = owned
         if (default := self._default_location) and not (self._zone_locations or self._zone_holders):
-            self._record_locations({PLACE_OF_ALL: default}, {})
+            self._record_locations({ALL_ZONES_KEY: default}, {})
         if (
             owned is not None
             and owned.zone not in self._ownership_in_doubt
@@ -333,10 +333,10 @@ class WriteAheadState:
         so that they are stored. Otherwise the name's other RRsets store its withdrawn addresses.
         """
         owned_rrset = self._owned.get(key)
-        if owned_rrset and (self.remembered.attributes(key) or key in self.remembered.old_ttls):
+        if owned_rrset and (self.metadata.attributes(key) or key in self.metadata.old_ttls):
             self.set_owned(key, OwnedRRset(owned_rrset.zone, owned_rrset.ttl, ()))
         else:
-            self._reannotate(self.remembered.share_withdrawn(key, self._owned))
+            self._reannotate(self.metadata.share_withdrawn(key, self._owned))
             self.set_owned(key, None)
 
     def remember(
@@ -346,16 +346,16 @@ class WriteAheadState:
         attributes: Mapping[RRsetKey, RecordAttributes],
     ) -> None:
         """Record which of the ``rrsets`` RRsets are proxied, and the attributes of records."""
-        changed_keys = self.remembered.note_proxied(rrsets, proxied_names, self._owned)
-        self._reannotate((*changed_keys, *self.remembered.note_attributes(attributes)))
+        changed_keys = self.metadata.note_proxied(rrsets, proxied_names, self._owned)
+        self._reannotate((*changed_keys, *self.metadata.note_attributes(attributes)))
 
     def remember_empty_sources(self, lb: LoadBalancer, published: Iterable[str]) -> None:
         """Record the discovery sources of ``lb`` that cannot be replacing a published address."""
-        self._reannotate(self.remembered.note_empty_sources(lb, published))
+        self._reannotate(self.metadata.note_empty_sources(lb, published))
 
     def remember_paths(self, lb: LoadBalancer, passing: Container[str]) -> None:
         """Record the paths with which the ``passing`` addresses of ``lb`` are checked."""
-        self._reannotate(self.remembered.note_paths(lb, passing))
+        self._reannotate(self.metadata.note_paths(lb, passing))
 
     def _reannotate(self, keys: Iterable[RRsetKey]) -> None:
         for key in keys:
@@ -377,7 +377,7 @@ class WriteAheadState:
 
         If storing the update fails, pass it to `requeue_changes`.
         """
-        self._reannotate(self.remembered.assign_released_carrier(self._owned, now.wall))
+        self._reannotate(self.metadata.assign_released_carrier(self._owned, now.wall))
         guard = self.guard.to_stored(flaps, now)
         record = RecordDecisions(
             dict(self._owned_changes),
@@ -410,7 +410,7 @@ class AcceptedCommand:
     """The addresses that the command affects."""
     names_to_forget: tuple[str, ...] = ()
     """The names that dnslb stops owning."""
-    reread: frozenset[str] = frozenset()
+    reread_zones: frozenset[str] = frozenset()
     """The zones that must be read from the provider again.
 
     A DNS name stands for the zone that contains it.
@@ -558,7 +558,7 @@ class StoreClient:
         the leader they are newer than the stored ones.
         """
         self._set_state(state)
-        self.expiry.adopt(state.operator, now, is_first_load=not self.is_loaded)
+        self.expiry.start_timers(state.operator, now, is_first_load=not self.is_loaded)
         self.undeclared.adopt(state.checkpoint.found, now)
         self._composed_mono = now.mono - guard_age_s
         if force or not self.is_loaded:
@@ -757,7 +757,7 @@ class StoreClient:
             self._active_config_ticket = None
             self._active_config_backoff.reset()
         self._set_state(state)
-        self.expiry.adopt(state.operator, now, is_first_load=False)
+        self.expiry.start_timers(state.operator, now, is_first_load=False)
         self.undeclared.adopt(state.checkpoint.found, now)
         self.error = None
         self._backoff.reset()
@@ -859,7 +859,7 @@ class StoreClient:
         operator = self.operator
         left = [self.expiry.remaining_s(override, now) for override in operator.overrides.values()]
         left += [self.expiry.remaining_s(pause, now) for pause in operator.pauses.values()]
-        left += [a.created_wall + APPROVAL_S_MAX - now.wall for a in operator.approvals.values()]
+        left += [a.created_wall + APPROVAL_TTL_S - now.wall for a in operator.approvals.values()]
         due_times = [now.mono + max(0.0, delay_s) for delay_s in left if delay_s is not None]
         if not self._can_clean_up(now):
             due_times = []
@@ -879,4 +879,4 @@ def _is_approval_expired(created_wall: float, now: Now) -> bool:
 
     One dated far in the future counts as expired too, so that it cannot become valid later.
     """
-    return abs(now.wall - created_wall) >= APPROVAL_S_MAX
+    return abs(now.wall - created_wall) >= APPROVAL_TTL_S

@@ -62,7 +62,7 @@ class UndeclaredNames:
 
     def __init__(self, expiry: OverrideExpiry) -> None:
         self._expiry = expiry
-        self._found: DiscoveredTargets | None = None
+        self._discovered: DiscoveredTargets | None = None
         self._tombstones: dict[str, Tombstone] = {}
         # When this process first saw each tombstone; None if that is older than the process.
         self._seen_boot: dict[tuple[str, int], float | None] = {}
@@ -79,9 +79,9 @@ class UndeclaredNames:
 
     def adopt(self, discovered_targets: DiscoveredTargets, now: Now) -> None:
         """Use the stored tombstones, and start timing the new ones."""
-        if discovered_targets is self._found:
+        if discovered_targets is self._discovered:
             return
-        boot, self._found = None if self._found is None else now.boot, discovered_targets
+        boot, self._discovered = None if self._discovered is None else now.boot, discovered_targets
         self._tombstones = {
             key.removeprefix(UNDECLARED): Tombstone(row.name, int(row.path), bool(row.priority))
             for key, targets in discovered_targets.items()
@@ -117,13 +117,13 @@ class UndeclaredNames:
     def changes_for(self, declared: _Changes, settings: Settings, now: Now) -> _Changes:
         """Return the changes to tombstones that belong in the commit of ``declared``."""
         changes: _Changes = dict.fromkeys(self.obsolete_keys)
-        targets, tables = self._found or {}, settings.name_tables
+        targets, tables = self._discovered or {}, settings.name_tables
         gone: dict[str, list[str]] = {}
         for name in (key.removeprefix(DECLARED) for key in declared if key.startswith(DECLARED)):
             table = table_of(name, tables)
             if declared[DECLARED + name] and name in self._tombstones:
                 changes[UNDECLARED + name] = None
-            elif table and not declared[DECLARED + name] and name not in settings.plain_names:
+            elif table and not declared[DECLARED + name] and name not in settings.dns_names:
                 # Otherwise the name lost its table or its source, and no team has removed it.
                 sources = {entry.source for entry in decode_declarations(targets[DECLARED + name])}
                 if not sources.isdisjoint(map(source_id, table.places)):
@@ -177,7 +177,7 @@ class UndeclaredNames:
         self.due = {n: one.tombstone for n, one in states if one.tombstone and one.stage == "due"}
         # Until its time has passed, a name without records still counts as having disappeared.
         needed_names = {*map(plain_name, released_rrsets), *filter(left_s.get, left_s)}
-        obsolete_names = (n for n in left_s if n not in needed_names or n in settings.plain_names)
+        obsolete_names = (n for n in left_s if n not in needed_names or n in settings.dns_names)
         self.obsolete_keys = [UNDECLARED + name for name in obsolete_names]
 
     def _state_of(
@@ -189,7 +189,7 @@ class UndeclaredNames:
         if any(any(rrset.possible_values) and rrset.created is not True for rrset in rrsets):
             return DeletionState("adopted")
         tombstone = self._tombstones.get(name)
-        if not tombstone or tombstone.domain != table.domain or name in settings.plain_names:
+        if not tombstone or tombstone.domain != table.domain or name in settings.dns_names:
             return DeletionState("untracked")
         due_wall = tombstone.since_wall + table.delete_after_s
         if self._remaining_s(name, table, now):

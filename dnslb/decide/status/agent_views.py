@@ -59,7 +59,7 @@ def _likely_cause(report: Report) -> str:
 
 
 def _staleness_reason(name: str, report: Report, agent: AgentState) -> str:
-    if report.sent_wall is None or agent.until_mono > report.arrived_mono:
+    if report.sent_wall is None or agent.expires_mono > report.arrived_mono:
         return f"{name} is not reporting"
     # The agent's reports arrive but have already expired, so "not reporting" would be misleading.
     age_s = report.arrived_wall - report.sent_wall - (agent.skew_s or 0.0)

@@ -276,5 +276,5 @@ def _overflow_alert(alert: StatusAlert, count: int) -> StatusAlert:
         step = "run dnslbctl changes to list them all"
     elif entry.topic == "health":
         step = "run dnslbctl endpoints --sort state to list them all"
-    facts = AlertFacts(causes=alert.facts.causes if alert.facts else (), omitted=count)
+    facts = AlertFacts(causes=alert.facts.causes if alert.facts else (), omitted_count=count)
     return alert._replace(subject=MORE, sentence=text, next=step, part_of=None, facts=facts)

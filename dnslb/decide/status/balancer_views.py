@@ -115,11 +115,11 @@ class BalancerPresenter:
             ttl=ttl or lb.policy.ttl,
             min_published=lb.min_published_count,
             draw=EndpointSnapshot(balancer, result.states, context).views,
-            families_lost=_families_lost(candidates, addresses_in_use) if failures else (),
+            families_lost=_missing_families(candidates, addresses_in_use) if failures else (),
             ignored_cordons=cordons,
             last_resorts=_last_resorts(balancer, candidates),
-            returned=_returned_overrides(balancer),
-            awaited=desired.awaited if result.is_replacement_overdue else (),
+            stale_overrides=_returned_overrides(balancer),
+            awaited=desired.awaited_addresses if result.is_replacement_overdue else (),
             unserved=bool(balancer.unserved),
             ttl_is_minimum=ttl_is_minimum,
             owned_ttl=owned_ttl,
@@ -158,7 +158,7 @@ class BalancerPresenter:
         decisions, keys = self._store.decisions, [RRsetKey(lb.name, t) for t in lb.rtypes]
         known = {key.rtype for key in keys if key in decisions.owned}
         # An RRset that dnslb has deleted is stored only as its withdrawn addresses.
-        known |= {rtype_of(a) for k in keys for a, _ in decisions.remembered.withdrawn.get(k, ())}
+        known |= {rtype_of(a) for k in keys for a, _ in decisions.metadata.withdrawn.get(k, ())}
         return context.published if known.issuperset(map(rtype_of, lb.addresses)) else None
 
     def _unconfirmed_addresses(self, lb: LoadBalancer, reads_zones: bool) -> set[str]:
@@ -236,7 +236,7 @@ def _count_by_site(
     return site_counts
 
 
-def _families_lost(
+def _missing_families(
     candidates: Sequence[AddressCandidate], in_use: Iterable[str]
 ) -> tuple[str, ...]:
     """Return the address family that is missing from DNS because all its addresses are down.

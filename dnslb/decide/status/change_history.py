@@ -91,7 +91,7 @@ class _ZoneChanges:
         # The changes that are pending or held.
         self.open: list[ChangeView] = []
         # The changes that are being written, by plan id.
-        self.applying: dict[str, list[ChangeView]] = {}
+        self.in_flight: dict[str, list[ChangeView]] = {}
         # The ids of this zone's changes for which `ChangeHistory` stores a creation time or
         # failures.
         self.tracked_ids: set[str] = set()
@@ -99,7 +99,7 @@ class _ZoneChanges:
     @property
     def in_flight_ids(self) -> set[str]:
         """The ids of the changes that are being written."""
-        return {view.id for views in self.applying.values() for view in views}
+        return {view.id for views in self.in_flight.values() for view in views}
 
 
 class ChangeHistory:
@@ -170,7 +170,7 @@ class ChangeHistory:
     def record_sent(self, plan: Plan, now: Now) -> None:
         """Mark the changes of a plan as being written."""
         zone_changes = self._zones.setdefault(plan.zone, _ZoneChanges())
-        zone_changes.applying[plan.id] = [
+        zone_changes.in_flight[plan.id] = [
             self._open_change_view(zone_changes, plan.zone, change, None, now, plan.id)
             for change in plan.changes
         ]
@@ -180,9 +180,9 @@ class ChangeHistory:
         """Remove and return the changes of a plan, or a part of one, whose write has ended."""
         if (zone_changes := self._zones.get(plan.zone)) is None:
             return []
-        views, keys = zone_changes.applying.pop(plan.id, []), plan.keys
+        views, keys = zone_changes.in_flight.pop(plan.id, []), plan.keys
         if remaining_views := [view for view in views if view.key not in keys]:
-            zone_changes.applying[plan.id] = remaining_views
+            zone_changes.in_flight[plan.id] = remaining_views
         return [view for view in views if view.key in keys]
 
     def record_superseded(self, plan: Plan) -> None:
@@ -305,14 +305,14 @@ class ChangeHistory:
             for table in (self._created_wall, self._decided_mono, self.failures):
                 table.pop(id_, None)
         changes.tracked_ids -= finished
-        if not (changes.open or changes.applying):
+        if not (changes.open or changes.in_flight):
             del self._zones[zone]
 
     def views(self) -> tuple[ChangeView, ...]:
         """Return all changes: first the unfinished ones, then the finished ones, newest first."""
         zones = self._zones.values()
         open_views = [view for changes in zones for view in changes.open]
-        in_flight = [view for rows in zones for views in rows.applying.values() for view in views]
+        in_flight = [view for rows in zones for views in rows.in_flight.values() for view in views]
         all_views = (*in_flight, *open_views, *reversed(self._finished))
         del self._finished[:-FINISHED_CHANGES_MAX]
         self._unlisted_count = 0

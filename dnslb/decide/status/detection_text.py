@@ -5,12 +5,12 @@ from __future__ import annotations
 from dnslb.advice.check_failures import describe_detection_failure, detection_failure_advice
 from dnslb.api.text import plural
 from dnslb.decide.check_detection import (
-    RELEARN_S,
+    REDETECT_S,
     ChangedResponse,
+    CheckNotSaved,
     DetectionProblem,
     NeverPassed,
     NoPage,
-    NotSaved,
     StartedResponding,
 )
 from dnslb.decide.status import explanations
@@ -20,7 +20,7 @@ from dnslb.model.balancers.auto_checks import NOT_FOUND, AutoCheck
 def describe_detection_problem(name: str, problem: DetectionProblem) -> tuple[str, str]:
     """Return the alert's text and next step for a problem with the check of ``name``."""
     match problem:
-        case NotSaved(error):
+        case CheckNotSaved(error):
             text = f"cannot save the auto-detected check of {name}, so DNS is unchanged: {error}"
             return text, explanations.STORE_NEXT_STEP
         case StartedResponding():
@@ -28,7 +28,7 @@ def describe_detection_problem(name: str, problem: DetectionProblem) -> tuple[st
                 f"the servers of {name} have started to respond over HTTP. DNS is unchanged for "
                 "now; dnslb will choose a health check when they have kept responding for"
             )
-            return f"{text} {RELEARN_S:g} s", "no action needed"
+            return f"{text} {REDETECT_S:g} s", "no action needed"
         case NoPage(observations, has_tcp_check):
             effect = "DNS is unchanged"
             if has_tcp_check:

@@ -35,7 +35,7 @@ _EFFECTIVE_STATES: Mapping[str, _EffectiveState] = {
     "forced-down": "dead",
 }
 """The control API's name for each `AddressState`."""
-_BAD_RESPONSES = frozenset({"status", "external-redirect", "no-match", "default-page"})
+_BAD_RESPONSE_KINDS = frozenset({"status", "external-redirect", "no-match", "default-page"})
 """The kinds of failed HTTP checks that may depend on the requested path."""
 
 
@@ -212,7 +212,7 @@ def _describe_failure(vote_details: VoteDetails, index: int) -> str:
         return ""
     # An agent adds its diagnosis, which names the path, only some time after the first failure.
     is_explained = reason.detail or reason.redirected_to
-    if is_explained or reason.kind not in _BAD_RESPONSES:
+    if is_explained or reason.kind not in _BAD_RESPONSE_KINDS:
         return str(reason)
     monitor = vote_details.monitors.monitors[index]
     if monitor.path or monitor.protocol not in HTTP_PROTOCOLS:

@@ -151,6 +151,6 @@ class EventLog:
         text = f"{command.by} ran {command.kind}: {accepted.sentence}"
         # A short outcome already names the command, unless there was nothing to do.
         is_short = command.kind not in ("release", "learn") and "; " not in accepted.sentence
-        if is_short and (accepted.changes or accepted.reread):
+        if is_short and (accepted.changes or accepted.reread_zones):
             text = f"{accepted.sentence} (by {command.by})"
         self.log("command", text, now, reason=command.reason, by=command.by)

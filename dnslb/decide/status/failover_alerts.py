@@ -70,7 +70,7 @@ class BlockedFailoverAlerts:
             subjects |= {"provider": "", "zone": zone.name}
         possible = Kind.FAILOVER_BLOCKED.entry.causes
         causes = [(kind.id, subjects[kind.scope]) for kind in possible if kind.scope in subjects]
-        if obstacle := next(self._obstacles(blocked, zone, held_changes), None):
+        if obstacle := next(self._possible_causes(blocked, zone, held_changes), None):
             why, step, facts = obstacle.sentence, obstacle.next, obstacle.facts or NO_FACTS
             causes.insert(
                 0, (obstacle.kind, "" if obstacle.kind == Kind.ZONE_UNKNOWN else obstacle.subject)
@@ -84,7 +84,7 @@ class BlockedFailoverAlerts:
         facts = facts._replace(causes=tuple(causes), failed=failed_addresses)
         return StatusAlert.new("critical", Kind.FAILOVER_BLOCKED, name, sentence, step, facts)
 
-    def _obstacles(
+    def _possible_causes(
         self, blocked: BlockedFailover, zone: ZoneState | None, held_changes: Sequence[HeldChange]
     ) -> Iterator[StatusAlert]:
         """Yield the alerts that could explain the blocked failover, the most fundamental first."""
@@ -96,9 +96,9 @@ class BlockedFailoverAlerts:
         if never_passed and (problem := self.detection_problems.get(name)):
             yield check_detection_alert(name, *describe_detection_problem(name, problem))
         if blocked.stage in ("provider", "all-published") and not self._lacks_alternative(blocked):
-            yield from self._write_obstacles(name, zone, held_changes)
+            yield from self._write_failure_causes(name, zone, held_changes)
 
-    def _write_obstacles(
+    def _write_failure_causes(
         self, name: str, zone: ZoneState | None, held: Sequence[HeldChange]
     ) -> Iterator[StatusAlert]:
         """Yield the alerts that could explain why the provider does not have a name's update."""

@@ -20,7 +20,7 @@ from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.selection.overrides import find_override, find_pause
 from dnslb.decide.state.store_client import StoreClient
 from dnslb.decide.status.change_history import ChangeHistory
-from dnslb.decide.writes.write_dispatch import FEW_NAMES, PassContext
+from dnslb.decide.writes.write_dispatch import UNBATCHED_NAMES_MAX, PassContext
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.balancers.loadbalancer import LoadBalancer, rtype_of, share_of
@@ -33,9 +33,9 @@ WITHDRAWAL_S_MAX = 30.0
 """How long the provider may keep a failed address after `down-after`."""
 UNKNOWN_S_MAX, UNKNOWN_INTERVALS_MAX = 60.0, 3
 """How long all addresses of a name may be unknown, in seconds and in checks; the longer applies."""
-POSSIBLY_DOWN_S = 60.0
+POSSIBLY_DOWN_ALERT_S = 60.0
 """How long an address may be unknown with a down vote before a warning fires."""
-LAST_MAJORITY_S = 15.0
+MAJORITY_LOSS_GRACE_S = 15.0
 """How long a firing alert outlasts a majority: enough for a restarted agent's check to time out."""
 _NAMES_PER_S = 5000
 """Limits the rate of scans in large installations."""
@@ -77,17 +77,17 @@ class _Timers:
     failing: dict[str, float] = field(default_factory=dict)
     alternative: float | None = None
     """When a healthy address appeared."""
-    excused_until: float = -math.inf
+    grace_until: float = -math.inf
     """The end of the waits that the safety rules prescribe."""
     unknown: float | None = None
-    all_published: float | None = None
+    all_down_since: float | None = None
     """Since when every published address has been down."""
-    possibly_down: dict[str, float] = field(default_factory=dict)
+    possibly_down_since: dict[str, float] = field(default_factory=dict)
     overdue: tuple[str, ...] = ()
     """The addresses that were overdue in the last scan. A wait that starts later is no excuse."""
     alert_votes: dict[Monitor, int] = field(default_factory=dict)
     """The majorities on which the firing alert about failed addresses is based, if there is one."""
-    majority_lost: dict[Monitor, float] = field(default_factory=dict)
+    majority_lost_since: dict[Monitor, float] = field(default_factory=dict)
     """Since when each of those checks has been unknown."""
 
 
@@ -149,7 +149,7 @@ class FailoverWatchdog:
         settings, mono = context.settings, context.now.mono
         since, self._changed_mono, self.due_mono = min(self._changed_mono, mono), math.inf, math.inf
         names = len(settings.loadbalancers)
-        self._next_scan_mono = mono + (names / _NAMES_PER_S if names > FEW_NAMES else 0.0)
+        self._next_scan_mono = mono + (names / _NAMES_PER_S if names > UNBATCHED_NAMES_MAX else 0.0)
         rejected = (hold for hold in self._held_changes.values() if hold.dropped_by is not None)
         self._rejected = {(hold.lb, address) for hold in rejected for address in hold.addresses}
         self._unconfirmed, self._served_cache, self.possibly_down, states = {}, {}, {}, count.states
@@ -163,18 +163,18 @@ class FailoverWatchdog:
                 health = _health_of(lb, votes, self._store.operator)
                 failovers += self._check_balancer(lb, votes, health, timers, since, context)
                 voted_down = _with_minority_down(lb, indexes, count, health.unknown)
-                start_times = {a: timers.possibly_down.get(a, since) for a in voted_down}
-                timers.possibly_down = start_times
-                if overdue := self._expired(start_times, POSSIBLY_DOWN_S, mono):
+                start_times = {a: timers.possibly_down_since.get(a, since) for a in voted_down}
+                timers.possibly_down_since = start_times
+                if overdue := self._expired(start_times, POSSIBLY_DOWN_ALERT_S, mono):
                     self.possibly_down[lb.name] = overdue
             yield
         self.blocked_failovers = failovers
 
     def _zone_of(self, lb: LoadBalancer) -> ZoneState | None:
-        return self._zones.by_name.get(self._zones.of_owner.get(lb.name, ""))
+        return self._zones.by_name.get(self._zones.name_zones.get(lb.name, ""))
 
     def _is_paused(self, lb: LoadBalancer, context: PassContext) -> bool:
-        zone, provider = self._zones.of_owner.get(lb.name), context.settings.provider_of(lb.name)
+        zone, provider = self._zones.name_zones.get(lb.name), context.settings.provider_of(lb.name)
         return find_pause(self._store.operator.pauses, zone, lb.name, provider.name) is not None
 
     def _check_balancer(
@@ -206,11 +206,11 @@ class FailoverWatchdog:
         """Return ``votes``, with the majorities that a firing alert has only just lost."""
         pairs = list(zip(monitors, votes, strict=True))
         lost = (m for m, vote in pairs if vote == UNKNOWN != timers.alert_votes.get(m, UNKNOWN))
-        timers.majority_lost = {m: timers.majority_lost.get(m, mono) for m in lost}
+        timers.majority_lost_since = {m: timers.majority_lost_since.get(m, mono) for m in lost}
         kept_votes = {
             monitor: timers.alert_votes[monitor]
-            for monitor, lost_mono in timers.majority_lost.items()
-            if not self._has_passed(lost_mono + LAST_MAJORITY_S, mono)
+            for monitor, lost_mono in timers.majority_lost_since.items()
+            if not self._has_passed(lost_mono + MAJORITY_LOSS_GRACE_S, mono)
         }
         return [kept_votes.get(monitor, vote) for monitor, vote in pairs] if kept_votes else votes
 
@@ -227,20 +227,20 @@ class FailoverWatchdog:
         balancer, mono = context.balancers[lb.name], context.now.mono
         timers.alternative = _start(timers.alternative, since_mono) if health.healthy else None
         unwanted = self._not_kept_by_operator(lb, health, published, context)
-        failing = self._to_withdraw(balancer, health, unwanted, mono)
+        failing = self._addresses_to_withdraw(balancer, health, unwanted, mono)
         timers.failing = {address: timers.failing.get(address, since_mono) for address in failing}
         # A write that may have added a healthy address is no proof that clients get one.
         # If no address is confirmed, the failed ones may be all that the provider has.
         in_dns = tuple(filter(published.get, published)) or tuple(unwanted)
         is_all_down = in_dns and set(unwanted).issuperset(in_dns)
-        timers.all_published = _start(timers.all_published, since_mono) if is_all_down else None
+        timers.all_down_since = _start(timers.all_down_since, since_mono) if is_all_down else None
 
         stale = _still_served(balancer, self._served_by_lagging_servers(lb), health, published)
         timers.overdue = self._overdue_addresses(balancer, health, timers, mono)
         if overdue_addresses := timers.overdue:
             is_confirmed = all(map(published.get, overdue_addresses))
             return [BlockedFailover(lb.name, "provider", overdue_addresses, is_confirmed, stale)]
-        if self._is_down_too_long(balancer, timers.all_published, mono):
+        if self._is_down_too_long(balancer, timers.all_down_since, mono):
             return [BlockedFailover(lb.name, "all-published", in_dns, published[in_dns[0]], stale)]
         return [BlockedFailover(lb.name, "name-server", stale)] if stale else []
 
@@ -259,11 +259,11 @@ class FailoverWatchdog:
         """Return the failed addresses that a healthy alternative should have replaced by now."""
         if timers.alternative is None or not timers.failing:
             return ()
-        waits_end_mono = self._end_of_waits(balancer, health, timers.alternative)
-        timers.excused_until = max(timers.excused_until, waits_end_mono)
+        waits_end_mono = self._safety_wait_end(balancer, health, timers.alternative)
+        timers.grace_until = max(timers.grace_until, waits_end_mono)
         down_after_s = balancer.lb.policy.down_after_s
         start_times = {
-            a: -math.inf if a in timers.overdue else max(start + down_after_s, timers.excused_until)
+            a: -math.inf if a in timers.overdue else max(start + down_after_s, timers.grace_until)
             for a, start in timers.failing.items()
         }
         return self._expired(start_times, WITHDRAWAL_S_MAX, mono)
@@ -332,7 +332,7 @@ class FailoverWatchdog:
             failing = [address for address in failing if rtype_of(address) not in edited_rtypes]
         return failing
 
-    def _to_withdraw(
+    def _addresses_to_withdraw(
         self, balancer: Balancer, health: _Health, failing: list[str], mono: float
     ) -> list[str]:
         """Return the ``failing`` addresses, unless `min-published` keeps them."""
@@ -346,7 +346,7 @@ class FailoverWatchdog:
         }
         return _beyond_min_published(balancer.lb, ready_priorities or health.healthy, failing)
 
-    def _end_of_waits(self, balancer: Balancer, health: _Health, healthy_mono: float) -> float:
+    def _safety_wait_end(self, balancer: Balancer, health: _Health, healthy_mono: float) -> float:
         """Return when the waits of safety rules 2.4, 4.7 and 4.9 end; each of them is bounded."""
         lb = balancer.lb
         ends = (_end_of_up_after(balancer, address, healthy_mono) for address in health.healthy)

@@ -53,7 +53,7 @@ def describe_reason(reason: reasons.Reason) -> str:
             text = _DELETION_TEXTS[kind].format(subject)
         case reasons.SerialBump(is_test_write):
             text = _TEST_WRITE if is_test_write else _SERIAL_BUMP_TEXT
-        case reasons.Stall(settings):
+        case reasons.StallWait(settings):
             text = describe_wait(GateState.AFTER_STALL, settings)
         case Pause():
             text = f"waiting, because updates are paused by {reason.by}"
@@ -78,7 +78,7 @@ def describe_gate(gate: StartupGate, settings: Settings) -> str | None:
         return None
     text = describe_wait(gate.state, settings)
     has_count = gate.waiting_since_mono is not None and len(settings.agents) != 1
-    return f"{text} ({gate.finished_agents} finished so far)" if has_count else text
+    return f"{text} ({gate.finished_agent_count} finished so far)" if has_count else text
 
 
 def _explain_update(diff: RRsetDifference, added: Sequence[str], withdrawn: Sequence[str]) -> str:

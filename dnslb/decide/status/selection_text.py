@@ -92,7 +92,7 @@ class SelectionText:
         policy = self._lb.policy
         match rule_effect:
             case Why.BEST_PRIORITY | Why.BEST_PRIORITY_UNKNOWN:
-                clauses = self._active_priority(rule_effect) + self._last_resort_clauses(subjects)
+                clauses = self._describe_priority(rule_effect) + self._last_resort_clauses(subjects)
                 return "; ".join([self._counts(), *clauses])
             case Why.RECOVERY_GRACE:
                 return (
@@ -107,7 +107,7 @@ class SelectionText:
             case Why.AWAITING_REPLACEMENT:
                 return (
                     f"{join_limited(list(subjects))} (no longer configured) {_stay(subjects)} in "
-                    f"DNS until {_describe_awaited(self._desired.awaited, list(sources))}"
+                    f"DNS until {_describe_awaited(self._desired.awaited_addresses, list(sources))}"
                 )
             case Why.ALL_DOWN_POLICY | Why.REPUBLISHED | Why.REPUBLISHED_OVER_STANDBY:
                 return self._describe_all_down(rule_effect, subjects)
@@ -123,7 +123,7 @@ class SelectionText:
             case Why.AWAITING_TARGET:
                 return (
                     f"{join_limited(list(subjects)[:1])} is no longer configured, but stays in DNS "
-                    f"until {_describe_awaited([*self._desired.awaited, *sources], ())}"
+                    f"until {_describe_awaited([*self._desired.awaited_addresses, *sources], ())}"
                 )
             case Why.TARGET_KEPT:
                 effect = "the current record is kept" if self._lb.published else "DNS is unchanged"
@@ -164,7 +164,7 @@ class SelectionText:
         phrase_by_count = {1: f"the only {self._noun}", 2: f"both {self._plural_noun}"}
         return phrase_by_count.get(count, f"all {count} {self._plural_noun}")
 
-    def _active_priority(self, effect: Why) -> list[str]:
+    def _describe_priority(self, effect: Why) -> list[str]:
         """Name the active priority if there are several, and its addresses of unknown health."""
         lb, priority, clauses = self._lb, self._lb.active_priority, []
         if effect is Why.BEST_PRIORITY_UNKNOWN:

@@ -38,7 +38,7 @@ from dnslb.decide.status.failover_watchdog import FailoverWatchdog
 from dnslb.decide.status.plan_text import describe_gate
 from dnslb.decide.status.zone_view import build_zone_view
 from dnslb.decide.writes.plan_queue import PlanQueue
-from dnslb.decide.writes.write_dispatch import FEW_NAMES, PassContext
+from dnslb.decide.writes.write_dispatch import UNBATCHED_NAMES_MAX, PassContext
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.model.balancers.discovered_names import template_name
 from dnslb.model.balancers.site_names import to_subject
@@ -63,7 +63,7 @@ from dnslb.model.views.status import (
 from dnslb.model.votes.health import VOTE_STATES
 
 _STATUS_INTERVAL_S = 0.2
-"""The minimum time between two status updates when there are more than `FEW_NAMES` names.
+"""The minimum time between two status updates when there are more than `UNBATCHED_NAMES_MAX` names.
 
 An update is still published at once after an operator command, a change of the configuration or the
 lease, and when writes become blocked or unblocked while waiting for the agents.
@@ -119,7 +119,7 @@ class StatusBuilder:
         self._first_report_due: dict[str, float] = {}
         """For each agent, when the grace period for its first report ends."""
         self._gate_alert_mono: float | None = None
-        self._restarting: Mapping[str, float] = {}
+        self._restart_deadlines: Mapping[str, float] = {}
         """The agents that stopped reporting recently, with the end of each one's grace period."""
         self._balancers: Mapping[str, Balancer] = {}
         self._balancer_views: Mapping[str, LoadBalancerView] = {}
@@ -168,7 +168,7 @@ class StatusBuilder:
         self._update_released(context.balancers)
         self._update_detection_problems()
         agents, sites = agent_views(self._agents), self._sites.views(operator)
-        self._restarting = _restarting_agents(agents, settings, now)
+        self._restart_deadlines = _restarting_agents(agents, settings, now)
         alerts, is_starting = self._agent_alerts(agents, settings, now)
         alerts += self._gate_alerts(context, agents)
         alerts += self._blocked_alerts
@@ -195,7 +195,7 @@ class StatusBuilder:
                 settings,
                 now,
                 pauses=operator.pauses,
-                waits_for_agents=bool(self._restarting),
+                waits_for_agents=bool(self._restart_deadlines),
                 is_starting=is_starting,
             ),
             dry_run=settings.dry_run,
@@ -203,9 +203,9 @@ class StatusBuilder:
             sites=sites,
             name_tables=settings.name_tables,
             lacking_config=None if digests is None else ConfigView(digests.digest, digests.prints),
-            old_ttls=dict(self._store.decisions.remembered.old_ttls),
-            withdrawn=dict(self._store.decisions.remembered.withdrawn),
-            released_addresses=self._store.decisions.remembered.released,
+            old_ttls=dict(self._store.decisions.metadata.old_ttls),
+            withdrawn=dict(self._store.decisions.metadata.withdrawn),
+            released_addresses=self._store.decisions.metadata.released,
             released_rrsets=self._released_rrsets(),
             verdicts={w: votes.states.count(byte) for byte, w in enumerate(VOTE_STATES)},
         )
@@ -222,7 +222,7 @@ class StatusBuilder:
         self, context: PassContext, votes: VoteCount, evaluated: Collection[str]
     ) -> Iterator[None]:
         """Run the watchdog, and rebuild its alerts if it scanned."""
-        watchdog, cast = self._watchdog, self._agents.count_as_cast(votes)
+        watchdog, cast = self._watchdog, self._agents.raw_vote_count(votes)
         previously_blocked = watchdog.blocked_failovers
         yield from watchdog.scan(context, cast, evaluated, zones_changed=bool(self._changed_zones))
         if watchdog.blocked_failovers is previously_blocked:
@@ -255,14 +255,14 @@ class StatusBuilder:
         if self._started_mono is None and agents:
             self._started_mono = now.mono
         if self._started_mono is None or now.mono < self._started_mono + _AGENT_START_GRACE_S:
-            return agent_alerts(agents, settings, False, self._restarting), True
+            return agent_alerts(agents, settings, False, self._restart_deadlines), True
         stale_agents = [agent for agent in agents if not agent.fresh]
         new = {one.name for one in stale_agents if one.report is None and now.mono < due[one.name]}
         expected = {("agent-silent", name) for name in new}
         is_starting = 0 < len(new) == len(stale_agents) > len(agents) - settings.quorum
         if is_starting:
             expected.add(("no-quorum-of-agents", "agents"))
-        alerts = agent_alerts(agents, settings, True, self._restarting)
+        alerts = agent_alerts(agents, settings, True, self._restart_deadlines)
         return [
             alert for alert in alerts if (alert.kind, alert.subject) not in expected
         ], is_starting
@@ -277,7 +277,7 @@ class StatusBuilder:
             self._store.operator,
         )
         self._deferred_until_mono = None
-        if self.latest_status is None or len(context.balancers) <= FEW_NAMES:
+        if self.latest_status is None or len(context.balancers) <= UNBATCHED_NAMES_MAX:
             return False
         urgent_types = (
             RespondToCommand | ApplyPlan if len(self._changes) <= _FEW_CHANGES else RespondToCommand
@@ -294,7 +294,7 @@ class StatusBuilder:
 
     def next_due(self, now: Now) -> float | None:
         """Return when a new status is due even if no event arrives."""
-        due = [self._deferred_until_mono, self._gate_alert_mono, *self._restarting.values()]
+        due = [self._deferred_until_mono, self._gate_alert_mono, *self._restart_deadlines.values()]
         due += (*self._first_report_due.values(), self._watchdog.due_mono)
         if self._started_mono is not None:
             due.append(self._started_mono + _AGENT_START_GRACE_S)

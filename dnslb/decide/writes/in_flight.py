@@ -50,7 +50,7 @@ class WritesInFlight:
         """Run the final safety check on a plan, and return its `ApplyPlan` action."""
         zone, plan, changes, _, made = intent
         self._zones.changed.add(zone.name)
-        is_failover = any(change.key.name in zone.quarantine.failovers for change in changes)
+        is_failover = any(change.key.name in zone.quarantine.failover_names for change in changes)
         write_plan = Plan(zone.name, tuple(changes), lease.term, zone.basis, made.boot, is_failover)
         if write_plan.id in zone.plans_in_flight:
             return []
@@ -156,7 +156,7 @@ class WritesInFlight:
         Their records are recorded as owned, even if a later plan has different values by now.
         """
         decisions = self._store.decisions
-        visible_keys = {key for key in zone.unanswered if key.name not in zone.hidden}
+        visible_keys = {key for key in zone.unanswered if key.name not in zone.shadowed}
         confirmed_writes: list[UnconfirmedWrite] = []
         for key in sorted(visible_keys - zone.keys_in_flight()):
             zone_rrset, known = zone.rrsets.get(key), decisions.owned.get(key)

@@ -129,7 +129,7 @@ class RelocatedOwnership:
             name
             for name in names
             if name not in self._settings.by_name
-            and name not in self._zones.of_owner
+            and name not in self._zones.name_zones
             and is_within(name, zone.name)
         ]
         if left and all(rrset.zone != zone.name for rrset in self._store.decisions.owned.values()):
@@ -155,7 +155,7 @@ class RelocatedOwnership:
         if zone.name not in decisions.zones_with_unknown_ownership or capabilities.marked:
             return
         set_aside_rrsets = decisions.set_aside_rrsets(zone.name)
-        visible_names = zone.names_read - zone.hidden
+        visible_names = zone.names_read - zone.shadowed
         changed_keys = {
             key
             for key, one in set_aside_rrsets.items()
@@ -172,7 +172,7 @@ class RelocatedOwnership:
         set_aside_keys = decisions.set_aside_rrsets(zone.name).keys()
         decisions.resolve_ownership(zone.name, ours)
         for name in {key.name for key in ours}:
-            if name not in self._zones.of_owner:
+            if name not in self._zones.name_zones:
                 self._zones.assign_name(name, zone.name)
         if ours != set_aside_keys:
             self._listener.on_ownership_lost(zone.name, now, is_partial=bool(ours))

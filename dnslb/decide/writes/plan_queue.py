@@ -114,7 +114,7 @@ class PlanQueue:
         zone = self._zones.zone_of(name)
         if zone is None or not zone.is_current or name not in zone.names_read:
             return False
-        return name not in zone.hidden and not any(zone.name in stage for stage in self._stages)
+        return name not in zone.shadowed and not any(zone.name in stage for stage in self._stages)
 
     def enqueue_changed_zones(
         self, evaluated_names: Iterable[str], inputs: PlanningInputs, cache_key: tuple[object, ...]
@@ -219,7 +219,7 @@ class PlanQueue:
 
     def _zones_with_deletions(self) -> set[str]:
         """Return the zones that contain names whose records are to be deleted."""
-        zone_of = self._zones.of_owner
+        zone_of = self._zones.name_zones
         return {zone_of[name] for name in self._store.deletions if name in zone_of}
 
     def pop_batch(self) -> Iterator[tuple[ZoneState, list[Balancer]]]:
@@ -241,7 +241,7 @@ class PlanQueue:
                 balancers = [
                     balancer
                     for lb_name, balancer in self._unsynced_balancers(name)
-                    if self._zones.of_owner.get(lb_name) == name and lb_name in zone.names_read
+                    if self._zones.name_zones.get(lb_name) == name and lb_name in zone.names_read
                 ]
                 budget -= 1 + len(balancers)
                 yield zone, balancers

@@ -47,10 +47,10 @@ class ProviderResults:
             self._listener.on_lookup_failed(name, result, is_new, now)
         if (balancer := self._balancers.by_name.get(name)) is not None:
             is_confirmed = result == balancer.zone and result is not None and not balancer.unserved
-            balancer.zone = self._zones.of_owner.get(name)
+            balancer.zone = self._zones.name_zones.get(name)
             if not is_confirmed:
                 self._balancers.queue.add([name])
-        if result is None and (zone := self._zones.of_owner.get(name)) is not None:
+        if result is None and (zone := self._zones.name_zones.get(name)) is not None:
             self._balancers.evaluate_soon(self._zones.names_in(zone))
 
     def on_marker_claim_ended(self, event: MarkerClaimEnded, now: Now) -> None:

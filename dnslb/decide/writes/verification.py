@@ -127,7 +127,7 @@ class PropagationTracker:
     def _start_old_ttls(self, now: Now) -> None:
         """Store when each old TTL runs out, once the name servers have stopped serving it."""
         decisions = self._store.decisions
-        old_ttls = decisions.remembered.old_ttls
+        old_ttls = decisions.metadata.old_ttls
         for key, old_ttl in old_ttls.items():
             owned_rrset = decisions.owned.get(key) if old_ttl.served_ttl else None
             zone = None if owned_rrset is None else self._zones.by_name.get(owned_rrset.zone)
@@ -165,7 +165,7 @@ class PropagationTracker:
             self._watched_zones.discard(name)
             zone = zones.get(name)
             if zone is not None and name in batch:
-                zone.lagging, zone.unasked, zone.unverified = (), (), None
+                zone.lagging, zone.unqueried, zone.unverified = (), (), None
                 zone.served_addresses, zone.silent, zone.not_serving = (), False, ()
         return actions
 
@@ -250,6 +250,6 @@ class PropagationTracker:
             for lag in report.lagging
             if lag.overdue or lag.server in zone.overdue_servers
         )
-        zone.lagging, zone.unasked, zone.silent = report.lagging, report.unasked, report.silent
+        zone.lagging, zone.unqueried, zone.silent = report.lagging, report.unasked, report.silent
         zone.unverified, zone.served_addresses = report.unverified, report.answered
         zone.not_serving = report.not_serving

@@ -34,9 +34,9 @@ from dnslb.model.state.decision_settings import Settings
 
 _INTENT_AGE_S_MAX = 10.0
 """A plan that waited longer than this for its commit is discarded and made again."""
-_FEW_WRITES = 16
+_QUEUED_WRITES_MAX = 16
 """While more than this many DNS writes are queued, verification does not start for more zones."""
-FEW_NAMES = 250
+UNBATCHED_NAMES_MAX = 250
 """Above this many names, commits and statuses are expensive enough to be batched."""
 
 
@@ -73,7 +73,7 @@ def _find_block(zone: ZoneState, context: PassContext) -> WriteBlock | None:
     if zone.plans_in_flight:
         # A failover takes the place of a queued routine plan.
         *earlier_plans, newest_plan = zone.plans_in_flight.values()
-        may_replace = bool(zone.quarantine.failovers) and not newest_plan.is_failover
+        may_replace = bool(zone.quarantine.failover_names) and not newest_plan.is_failover
         return "in-flight" if earlier_plans and not may_replace else None
     if now.mono < zone.not_before_mono:
         return "back-off"
@@ -271,7 +271,7 @@ class WriteDispatcher:
         queue, intents = self.queue, self._intents
         more = bool(queue.limit_checked) or queue.queued.has_urgent
         if queue.withdrawing_zones.isdisjoint(intents.by_zone):
-            more = more or bool(queue.queued) or len(self._balancers.by_name) > FEW_NAMES
+            more = more or bool(queue.queued) or len(self._balancers.by_name) > UNBATCHED_NAMES_MAX
         flaps = flap_history(self._balancers, now)
         return self._store.propose_decisions(flaps, now, awaited=intents.awaits_commit, more=more)
 
@@ -293,4 +293,4 @@ class WriteDispatcher:
         """Return `VerifyPropagation` actions for the zones whose expected records changed."""
         yield from self.verification.drop_outdated(is_leader, now)
         write_count = len(self.in_flight.approvals) + len(self._intents.by_zone)
-        return self.verification.verify_actions(is_leader and write_count > _FEW_WRITES, now)
+        return self.verification.verify_actions(is_leader and write_count > _QUEUED_WRITES_MAX, now)

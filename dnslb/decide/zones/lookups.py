@@ -35,7 +35,7 @@ class _ZoneLookup:
 
     pending_at: str | None = None
     """The provider whose response is pending; None if no lookup is in flight."""
-    missing: bool = False
+    lacks_zone: bool = False
     """Whether the provider has no zone for the name."""
     streak: FailureStreak | None = None
     """The consecutive failures of this zone lookup; None if it is not failing."""
@@ -101,7 +101,7 @@ class ZoneLookups:
             self.by_name[name].pending_at = provider = settings.provider_of(name).name
             self.in_flight[provider] += 1
             self._started_mono[provider] = mono
-        self._pacing.record_lookups([name for name in names if self.by_name[name].missing], mono)
+        self._pacing.record_lookups([name for name in names if self.by_name[name].lacks_zone], mono)
         return [FindZones(tuple(names))]
 
     def wait_until_mono(self, provider: str, zone: ZoneState) -> float:
@@ -114,7 +114,7 @@ class ZoneLookups:
     def record_missing_zone(self, name: str, now: Now) -> None:
         """Record that the provider has no zone for ``name``, and schedule the next lookup."""
         lookup = self.by_name[name]
-        lookup.missing, lookup.streak = True, None
+        lookup.lacks_zone, lookup.streak = True, None
         self._names_without_zone.add(name)
         self._retry(lookup, now.mono + max(_UNSERVED_RETRY_S, self._pacing.lookup_interval_s(name)))
 
@@ -131,7 +131,7 @@ class ZoneLookups:
             lookup.was_deferred = True
             self._retry(lookup, now.mono + wait_s)
             return False
-        lookup.missing, lookup.streak = False, add_failure(lookup.streak, failure, now)
+        lookup.lacks_zone, lookup.streak = False, add_failure(lookup.streak, failure, now)
         self._names_without_zone.add(name)
         self._retry(lookup, now.mono + backoff_s(lookup.streak.failures, failure, prompt_retries=1))
         is_new = failure.sentence not in self.logged_errors
@@ -150,7 +150,7 @@ class ZoneLookups:
 
     def names_without_zone(self) -> list[str]:
         """Return the names for which the provider reports that it has no zone."""
-        return [name for name in sorted(self._names_without_zone) if self.by_name[name].missing]
+        return [name for name in sorted(self._names_without_zone) if self.by_name[name].lacks_zone]
 
     def failures(self) -> dict[str, FailureStreak]:
         """Return the names whose zone lookup is failing, with their failures."""

@@ -113,57 +113,57 @@ class RateLimitPacer:
 
     def __init__(self) -> None:
         self._settings = Settings()
-        self._accounts: dict[str, _ProviderBudget] = {}
+        self._budgets: dict[str, _ProviderBudget] = {}
         self._read_calls: dict[str, int] = {}
         """By zone, the number of API calls in its last read that made any."""
-        self._estimates: dict[str, int] = {}
+        self._estimated_calls: dict[str, int] = {}
         """By zone, the calls charged in advance for a routine read that has not succeeded yet."""
 
     def configure(self, settings: Settings) -> None:
         """Use new settings; a provider with unchanged limits keeps its used budget."""
-        self._settings, old_accounts = settings, self._accounts
-        self._accounts = {}
+        self._settings, old_accounts = settings, self._budgets
+        self._budgets = {}
         for provider in settings.providers:
             if (limits := provider.capabilities.call_limits) is not None:
                 account = old_accounts.get(provider.name)
                 if account is None or account.limits != limits:
                     account = _ProviderBudget(limits)
-                self._accounts[provider.name] = account
+                self._budgets[provider.name] = account
 
-    def _account(self, name: str) -> _ProviderBudget | None:
-        if not self._accounts:
+    def _budget_for(self, name: str) -> _ProviderBudget | None:
+        if not self._budgets:
             return None
-        return self._accounts.get(self._settings.provider_of(name).name)
+        return self._budgets.get(self._settings.provider_of(name).name)
 
     @property
     def due_mono(self) -> float:
         """The next time at which the provider's rate limit allows a waiting zone to make its API
         calls.
         """
-        return min((account.due_mono for account in self._accounts.values()), default=math.inf)
+        return min((account.due_mono for account in self._budgets.values()), default=math.inf)
 
     def issue_grants(self, mono: float) -> list[str]:
         """Give rate limit budget to the waiting zones as far as it is available, and return those
         zones.
         """
-        return [zone for account in self._accounts.values() for zone in account.issue_grants(mono)]
+        return [zone for account in self._budgets.values() for zone in account.issue_grants(mono)]
 
     def forget(self, zone: str) -> None:
         """Drop all state for a zone that no longer has any managed names."""
         self._read_calls.pop(zone, None)
-        self._estimates.pop(zone, None)
-        for account in self._accounts.values():
+        self._estimated_calls.pop(zone, None)
+        for account in self._budgets.values():
             account.drop(zone, *RoutineWork)
 
     def may_read(self, zone: str, kind: RoutineWork | None, mono: float) -> bool:
         """Return whether a read may begin now. ``kind`` is None for one that is not routine."""
-        account = self._account(zone)
+        account = self._budget_for(zone)
         if account is None:
             return True
-        self._estimates.pop(zone, None)
+        self._estimated_calls.pop(zone, None)
         if kind is not None:
             cost = Cost(self._read_calls.get(zone, 1))
-            self._estimates[zone] = cost.calls
+            self._estimated_calls[zone] = cost.calls
             if account.request_grant(zone, kind, cost, mono) is None:
                 return False
         account.drop(zone, RoutineWork.RECHECK, RoutineWork.SCAN)
@@ -171,16 +171,16 @@ class RateLimitPacer:
 
     def has_unfinished_read(self, zone: str) -> bool:
         """Return whether a routine read of the zone is waiting or under way, or has failed."""
-        return zone in self._estimates
+        return zone in self._estimated_calls
 
     def exempt_read(self, zone: str) -> None:
         """Let retries of the zone's failed read start without waiting for rate limit budget."""
-        self._estimates.pop(zone, None)
+        self._estimated_calls.pop(zone, None)
 
     def record_read(self, zone: str, calls: int, mono: float) -> None:
         """Correct the budget after a successful read, using the ``calls`` that it actually made."""
-        estimate = self._estimates.pop(zone, None)
-        if (account := self._account(zone)) is None:
+        estimate = self._estimated_calls.pop(zone, None)
+        if (account := self._budget_for(zone)) is None:
             return
         if calls:
             self._read_calls[zone] = calls
@@ -195,7 +195,7 @@ class RateLimitPacer:
         Only changes to the names in ``repairs``, which revert external edits, can be delayed. The A
         and AAAA changes of a name stay together, and a large repair is split into several writes.
         """
-        account = self._account(zone)
+        account = self._budget_for(zone)
         if account is None:
             return list(changes)
         records: dict[str, int] = {}
@@ -226,17 +226,17 @@ class RateLimitPacer:
         """Record a write to the zone, which uses up any rate limit budget that was reserved for
         repairing it.
         """
-        if (account := self._account(zone)) is not None:
+        if (account := self._budget_for(zone)) is not None:
             account.grants.pop((zone, RoutineWork.REPAIR), None)
 
     def lookup_interval_s(self, name: str) -> float:
         """Return the minimum time between two lookups of a zone that does not exist."""
-        account = self._account(name)
+        account = self._budget_for(name)
         return 0.0 if account is None else account.budget.interval_s(Cost(1)) / _LOOKUP_SHARE
 
     def record_lookups(self, names: Collection[str], mono: float) -> None:
         """Charge repeated zone lookups for these names, at one call per provider."""
-        for account in {self._account(name) for name in names}:
+        for account in {self._budget_for(name) for name in names}:
             if account is not None:
                 account.budget.spend(Cost(1), mono)
 

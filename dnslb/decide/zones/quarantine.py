@@ -1,7 +1,7 @@
 """Chooses a zone's next write: failovers first, and changes that have failed apart from the others.
 
 A *unit* is the smallest change that can be written alone, normally one RRset's. Each pending unit
-is in a *lane*, given by whether it belongs to a failover and by its `_Stage`. A write takes units
+is in a *lane*, given by whether it belongs to a failover and by its `_RiskLevel`. A write takes units
 from the first lane that has any due, so a failure never holds up a change that had no part in it
 (`safety.md` 3.17, 3.18). Two kinds of back-off apply:
 
@@ -30,18 +30,18 @@ from dnslb.model.current_time import Now
 from dnslb.model.dns.readiness import Blocker
 from dnslb.model.dns.records import Change, Failure, RRsetKey
 
-_PROMPT_RETRIES = 2
+_FAST_RETRIES_MAX = 2
 """How often a failed attempt is repeated within seconds, before the usual back-off applies."""
 _SEARCH_STEPS = 5
 """The number of refused writes in a row after which a search pauses, and its pause doubles."""
 OVERDUE_S = 30.0
 """After this wait, other changes join the failovers, so that flapping cannot starve them."""
-_Units = Mapping[RRsetKey, Sequence[Change]]
+_ChangesByUnit = Mapping[RRsetKey, Sequence[Change]]
 _Attempt = frozenset[str]
 """The addresses that a write withdraws and adds in one unit, and "ttl" if it changes the TTL."""
 
 
-class _Stage(IntEnum):
+class _RiskLevel(IntEnum):
     """The likelihood that a unit's next attempt fails."""
 
     NEW = 0
@@ -58,21 +58,21 @@ class _Stage(IntEnum):
 
 class _Lane(NamedTuple):
     is_routine: bool
-    stage: _Stage
+    risk: _RiskLevel
     blockers: frozenset[Blocker] = frozenset()
 
     @property
     def backs_off(self) -> bool:
-        return self.stage >= (_Stage.SEARCH if self.is_routine else _Stage.RETRY)
+        return self.risk >= (_RiskLevel.SEARCH if self.is_routine else _RiskLevel.RETRY)
 
 
-class _Pause(NamedTuple):
+class _LaneBackoff(NamedTuple):
     failures: int = 0
     until_mono: float = float("-inf")
 
 
 @dataclass(slots=True)
-class _Suspect:
+class _FailedUnit:
     """A unit that was part of a failed write."""
 
     attempts: dict[_Attempt, int] = field(default_factory=dict)
@@ -103,7 +103,7 @@ class _Suspect:
         failure_count = self.attempts[attempt] = self.attempts.get(attempt, 0) + 1
         is_urgent = not (lane.is_routine or lane.blockers)
         self.has_prompt_retries = is_urgent or failure.kind != "refused"
-        wait_s = backoff_s(failure_count, failure, _PROMPT_RETRIES if is_urgent else 0)
+        wait_s = backoff_s(failure_count, failure, _FAST_RETRIES_MAX if is_urgent else 0)
         # A first conflict only means that someone else changed the zone first.
         is_outdated = failure_count == 1 and failure.kind in ("conflict", "unmarked")
         self.not_before_mono = now.mono + (0.0 if is_outdated else wait_s)
@@ -138,12 +138,12 @@ class RefusalQuarantine:
     """The pending changes of one zone, and what is known about their failures."""
 
     def __init__(self) -> None:
-        self.failovers: AbstractSet[str] = frozenset()
+        self.failover_names: AbstractSet[str] = frozenset()
         """The names whose pending change withdraws a failed or drained address."""
-        self._units: _Units = {}
+        self._units: _ChangesByUnit = {}
         self._pending_since_mono: dict[RRsetKey, float] = {}
-        self._suspects: dict[RRsetKey, _Suspect] = {}
-        self._pauses: dict[_Lane, _Pause] = {}
+        self._suspects: dict[RRsetKey, _FailedUnit] = {}
+        self._pauses: dict[_Lane, _LaneBackoff] = {}
         self._blockers: Mapping[RRsetKey, Blocker] = {}
         self._disproved_blockers: set[Blocker] = set()
         """The problems that the readiness check reported, but that a successful write has shown not
@@ -155,9 +155,9 @@ class RefusalQuarantine:
     def set_pending(self, changes: Sequence[Change], failovers: AbstractSet[str], now: Now) -> None:
         """Replace the pending changes, and forget the failures of those that are no longer due."""
         # A change that becomes a failover queues behind the failovers that are already waiting.
-        new = failovers - self.failovers
+        new = failovers - self.failover_names
         starts = {unit: at for unit, at in self._pending_since_mono.items() if unit.name not in new}
-        self._units, self.failovers = _group_into_write_units(changes), failovers
+        self._units, self.failover_names = _group_into_write_units(changes), failovers
         self._pending_since_mono = {unit: starts.get(unit, now.mono) for unit in self._units}
         self._suspects = {u: suspect for u, suspect in self._suspects.items() if u in self._units}
         for unit, suspect in self._suspects.items():
@@ -199,21 +199,21 @@ class RefusalQuarantine:
         for unit, unit_changes in self._units.items():
             suspect, part = self._suspects.get(unit), unit_changes
             if suspect and (
-                suspect.is_refused or (suspect.refusals and unit.name in self.failovers)
+                suspect.is_refused or (suspect.refusals and unit.name in self.failover_names)
             ):
                 part = reduce_changes(unit_changes, suspect.refusals, is_enough)
             lane = self._lane_of(unit, part)
             is_repeat = suspect is not None and suspect.attempts.get(_attempt_key(part))
             due_mono = suspect.not_before_mono if suspect and is_repeat else now.mono
-            due_mono = max(due_mono, self._pauses.get(lane, _Pause()).until_mono)
+            due_mono = max(due_mono, self._pauses.get(lane, _LaneBackoff()).until_mono)
             if due_mono <= now.mono and unit.name not in skipped_names:
                 lanes.setdefault(lane, {})[unit] = part
         if not lanes:
             return []
-        lane = min(lanes, key=lambda candidate: (candidate.is_routine, candidate.stage))
+        lane = min(lanes, key=lambda candidate: (candidate.is_routine, candidate.risk))
         batch = self._next_batch(lane, lanes[lane])
         # Overdue changes join only a first attempt, because they may be what makes it fail.
-        if lane == _Lane(False, _Stage.NEW) and (new := lanes.get(_Lane(True, _Stage.NEW))):
+        if lane == _Lane(False, _RiskLevel.NEW) and (new := lanes.get(_Lane(True, _RiskLevel.NEW))):
             # Take the last ones, which a routine write in flight is least likely to be writing.
             since = self._pending_since_mono
             overdue = [group for unit, group in new.items() if now.mono - since[unit] >= OVERDUE_S]
@@ -221,33 +221,33 @@ class RefusalQuarantine:
         return [change for changes in batch for change in changes]
 
     def _lane_of(self, unit: RRsetKey, changes: Sequence[Change]) -> _Lane:
-        is_routine, suspect = unit.name not in self.failovers, self._suspects.get(unit)
+        is_routine, suspect = unit.name not in self.failover_names, self._suspects.get(unit)
         if self._blockers and (blockers := self._blockers_of(changes)):
-            return _Lane(is_routine, _Stage.BLOCKED, blockers)
+            return _Lane(is_routine, _RiskLevel.BLOCKED, blockers)
         if suspect is None:
-            return _Lane(is_routine, _Stage.NEW)
+            return _Lane(is_routine, _RiskLevel.NEW)
         attempt = _attempt_key(changes)
         if failure_count := suspect.attempts.get(attempt):
-            is_prompt = suspect.has_prompt_retries and failure_count <= _PROMPT_RETRIES
-            return _Lane(is_routine, _Stage.PROMPT if is_prompt else _Stage.RETRY)
+            is_prompt = suspect.has_prompt_retries and failure_count <= _FAST_RETRIES_MAX
+            return _Lane(is_routine, _RiskLevel.PROMPT if is_prompt else _RiskLevel.RETRY)
         is_untried = attempt not in suspect.attempts and attempt.isdisjoint(suspect.refusals)
-        return _Lane(is_routine, _Stage.DOUBTED if is_untried else _Stage.SEARCH)
+        return _Lane(is_routine, _RiskLevel.DOUBTED if is_untried else _RiskLevel.SEARCH)
 
-    def _next_batch(self, lane: _Lane, units: _Units) -> list[Sequence[Change]]:
+    def _next_batch(self, lane: _Lane, units: _ChangesByUnit) -> list[Sequence[Change]]:
         """Return the first units of a lane, as many as may be written together."""
 
         def batch_max(unit: RRsetKey) -> int:
-            if lane.stage is _Stage.BLOCKED:
+            if lane.risk is _RiskLevel.BLOCKED:
                 return 1
-            return self._suspects[unit].batch_max if lane.stage >= _Stage.SEARCH else maxsize
+            return self._suspects[unit].batch_max if lane.risk >= _RiskLevel.SEARCH else maxsize
 
         def sort_key(unit: RRsetKey) -> tuple[object, ...]:
-            failed_mono = self._suspects.get(unit, _Suspect()).failed_mono if lane.stage else 0.0
+            failed_mono = self._suspects.get(unit, _FailedUnit()).failed_mono if lane.risk else 0.0
             # Halving first separates new RRsets from existing ones, and AAAA from A records.
             tiebreak = (units[unit][0].before is None, unit.rtype, unit.name)
-            if lane.stage >= _Stage.RETRY:
+            if lane.risk >= _RiskLevel.RETRY:
                 return failed_mono, tiebreak
-            if lane.stage >= _Stage.SEARCH:
+            if lane.risk >= _RiskLevel.SEARCH:
                 return -batch_max(unit), -failed_mono, tiebreak
             only_adds = not any(change.withdrawn for change in units[unit])
             return only_adds and lane.is_routine, self._pending_since_mono[unit], unit
@@ -266,14 +266,14 @@ class RefusalQuarantine:
         lanes = {unit: self._lane_of(unit, part) for unit, part in units.items()}
         failures = max(self._pause(lane, failure, now) for lane in set(lanes.values()))
         for unit, part in units.items():
-            lane, suspect = lanes[unit], self._suspects.setdefault(unit, _Suspect())
+            lane, suspect = lanes[unit], self._suspects.setdefault(unit, _FailedUnit())
             suspect.failed_mono = now.mono
             if is_refused:
                 suspect.record_refusal(part)
-            elif lane.stage is _Stage.RETRY and len(units) == 1:
+            elif lane.risk is _RiskLevel.RETRY and len(units) == 1:
                 suspect.refusals.update(address for change in part for address in change.added)
             # A lasting error of any kind may also be caused by a single unit.
-            if (is_refused or lane.stage is _Stage.RETRY) and not failure.is_isolated:
+            if (is_refused or lane.risk is _RiskLevel.RETRY) and not failure.is_isolated:
                 suspect.batch_max = (len(units) + 1) // 2
             if is_search:
                 continue
@@ -293,15 +293,15 @@ class RefusalQuarantine:
 
     def _pause(self, lane: _Lane, failure: Failure, now: Now) -> int:
         """Make a lane back off, unless it does already; return its number of failed writes."""
-        pause = self._pauses.get(lane, _Pause())
+        pause = self._pauses.get(lane, _LaneBackoff())
         if not lane.backs_off or now.mono < pause.until_mono:
             return pause.failures
         failures = pause.failures + 1
-        steps = failures // _SEARCH_STEPS if lane.stage is _Stage.SEARCH else failures
+        steps = failures // _SEARCH_STEPS if lane.risk is _RiskLevel.SEARCH else failures
         # The units of a lane take turns, so only a shared blocker justifies a refusal's long wait.
         wait_s = backoff_s(steps, failure if lane.blockers else replace(failure, kind="temporary"))
         wait_s = min(wait_s, failure.refused_s_max or wait_s) if steps else 0.0
-        self._pauses[lane] = _Pause(failures, now.mono + wait_s)
+        self._pauses[lane] = _LaneBackoff(failures, now.mono + wait_s)
         return failures
 
     def record_success(self, changes: Collection[Change]) -> None:

@@ -40,7 +40,7 @@ class ZoneRegistry:
     def __init__(self) -> None:
         self.by_name: dict[str, ZoneState] = {}
         # The zone that contains each tracked DNS name.
-        self.of_owner: dict[str, str] = {}
+        self.name_zones: dict[str, str] = {}
         # The tracked DNS names in each zone.
         self.names_by_zone: dict[str, set[str]] = {}
         self.settings = Settings()
@@ -83,7 +83,7 @@ class ZoneRegistry:
         for lb in settings.loadbalancers:
             if not (is_probed or lb.policy.is_cname):
                 continue
-            old, zone = old_settings.by_name.get(lb.name), self.of_owner.get(lb.name)
+            old, zone = old_settings.by_name.get(lb.name), self.name_zones.get(lb.name)
             if zone is None or old is lb or (old and failover_rrsets(old) == failover_rrsets(lb)):
                 continue
             if lb.policy.is_cname or settings.provider_of(zone).capabilities.probes_rrsets:
@@ -93,8 +93,8 @@ class ZoneRegistry:
         """Record whether ``name`` has a failed address that another tool could put back in DNS."""
         if has_withdrawn != (name in self.names_with_withdrawn):
             self.names_with_withdrawn ^= {name}
-            if name in self.of_owner:
-                self.changed.add(self.of_owner[name])
+            if name in self.name_zones:
+                self.changed.add(self.name_zones[name])
 
     def track_names(self, names: Iterable[str]) -> None:
         """Set the owner names to track, starting lookups for new ones and forgetting all others."""
@@ -102,10 +102,10 @@ class ZoneRegistry:
         for name in self.names_with_withdrawn.difference(self.settings.by_name):
             self.note_withdrawn(name, has_withdrawn=False)
         self.lookups.retain(tracked_names)
-        misplaced_names = {n for n, zone in self.of_owner.items() if not self.may_be_in(n, zone)}
-        for name in (self.of_owner.keys() - tracked_names) | misplaced_names:
-            self.names_by_zone[self.of_owner.pop(name)].discard(name)
-        self.lookups.add(tracked_names - self.of_owner.keys())
+        misplaced_names = {n for n, zone in self.name_zones.items() if not self.may_be_in(n, zone)}
+        for name in (self.name_zones.keys() - tracked_names) | misplaced_names:
+            self.names_by_zone[self.name_zones.pop(name)].discard(name)
+        self.lookups.add(tracked_names - self.name_zones.keys())
         self._drop_empty_zones()
 
     def may_be_in(self, name: str, zone: str) -> bool:
@@ -123,7 +123,7 @@ class ZoneRegistry:
 
     def repeat_lookups(self, names: Iterable[str]) -> None:
         """Look up the zones of these names again; each keeps its zone until another is found."""
-        self.lookups.add(name for name in names if name in self.of_owner)
+        self.lookups.add(name for name in names if name in self.name_zones)
 
     def recheck_zone_after_refusal(self, zone: str, failure: Failure) -> None:
         """Check whether a zone still exists, if ``failure`` is a zone-wide refusal.
@@ -136,13 +136,13 @@ class ZoneRegistry:
     def assign_name(self, name: str, zone: str) -> None:
         """Assign ``name`` to ``zone``, as a lookup or the stored state indicates."""
         self.lookups.remove(name)
-        old_zone = self.of_owner.get(name)
+        old_zone = self.name_zones.get(name)
         if old_zone is not None and old_zone != zone:
             self.names_by_zone[old_zone].discard(name)
             self.by_name[old_zone].forget_name(name)
             self.changed.add(old_zone)
             self._drop_empty_zones()
-        self.of_owner[name] = zone
+        self.name_zones[name] = zone
         self.names_by_zone.setdefault(zone, set()).add(name)
         if zone not in self.by_name:
             self.by_name[zone] = ZoneState(zone, read_after_mono=self._read_after_mono(zone))
@@ -190,7 +190,7 @@ class ZoneRegistry:
             return False
         if not isinstance(result, Failure):
             self.lookups.logged_errors.clear()
-        old_zone = self.of_owner.get(name)
+        old_zone = self.name_zones.get(name)
         if isinstance(result, str):
             self.assign_name(name, result)
             if old_zone is not None and old_zone != result:
@@ -231,7 +231,7 @@ class ZoneRegistry:
 
     def zone_of(self, name: str) -> ZoneState | None:
         """Return the zone that contains ``name``, or None if it is not known."""
-        return self.by_name.get(self.of_owner.get(name, ""))
+        return self.by_name.get(self.name_zones.get(name, ""))
 
     def names_in(self, zone: str) -> frozenset[str]:
         return frozenset(self.names_by_zone.get(zone, ()))
@@ -290,7 +290,7 @@ class ZoneRegistry:
 
     def reread(self, names: AbstractSet[str]) -> None:
         """Read zones again now and end all back-off; ``names`` are zones, or names in them."""
-        for name in {self.of_owner.get(name, name) for name in names} & self.by_name.keys():
+        for name in {self.name_zones.get(name, name) for name in names} & self.by_name.keys():
             self.by_name[name].is_stale = True
         self.end_backoff()
 
@@ -299,7 +299,7 @@ class ZoneRegistry:
         for zone in self.by_name.values():
             if zone.is_stale or zone.not_before_mono > float("-inf") or zone.current_failure:
                 self._retry_now(zone)
-        self.repeat_lookups(self.of_owner)
+        self.repeat_lookups(self.name_zones)
         self.lookups.end_backoff()
 
     def _retry_now(self, zone: ZoneState) -> None:
@@ -314,7 +314,7 @@ class ZoneRegistry:
             return self._no_zone_reason(name)
         if zone.is_missing or name in zone.moved_from:
             return UnservedReason("deleted" if zone.is_missing else "moved", zone.name)
-        if name in zone.hidden:
+        if name in zone.shadowed:
             return UnservedReason("hidden", zone.name)
         lb = self.settings.by_name.get(name)
         if lb is not None and lb.policy.is_cname:
@@ -335,7 +335,7 @@ class ZoneRegistry:
     def _no_zone_reason(self, name: str) -> UnservedReason | None:
         if (lookup := self.lookups.by_name.get(name)) and lookup.streak is not None:
             return UnservedReason("lookup", lookup.streak.error.rstrip("."))
-        return UnservedReason("no-zone") if lookup and lookup.missing else None
+        return UnservedReason("no-zone") if lookup and lookup.lacks_zone else None
 
     def _keys_of(self, name: str) -> list[RRsetKey]:
         """Return the keys of the RRsets that dnslb manages at ``name``.
@@ -362,7 +362,7 @@ class ZoneRegistry:
         zone = self.zone_of(name)
         if zone is None or name not in zone.names_read:
             return None
-        if name in zone.hidden:
+        if name in zone.shadowed:
             return ()
         keys = self._keys_of(name)
         return tuple(v for key in keys if key in zone.rrsets for v in zone.rrsets[key].values)

@@ -16,7 +16,7 @@ from dnslb.model.dns.records import RRsetKey
 from dnslb.model.dns.writable_rrsets import failover_rrsets
 from dnslb.model.election.lease import FencingToken
 from dnslb.model.operator_commands import covering_scopes
-from dnslb.model.state.decision_settings import WITHDRAWN_CHECK_S
+from dnslb.model.state.decision_settings import WITHDRAWN_CHECK_INTERVAL_S
 
 _REQUESTS_PER_PASS = 50
 """The maximum number of provider requests for zones, such as reads, that one controller pass
@@ -83,7 +83,7 @@ class RequestScheduler:
             self._zones.to_request |= self._paused_zones
             self._paused_zones, self._pause_scopes = set(), scopes
         settings, lookups = self._zones.settings, self._zones.lookups
-        actions = lookups.start_due(settings, self._zones.of_owner, now.mono)
+        actions = lookups.start_due(settings, self._zones.name_zones, now.mono)
         for name in sorted(self._zones.to_request):
             if len(actions) >= _REQUESTS_PER_PASS:
                 break
@@ -173,11 +173,11 @@ class RequestScheduler:
         if zone.read_mono is not None and zone.name in self._watched_mono:
             # Count from the withdrawal, so that a failover is not followed by a read at once.
             unwatched_s = max(0.0, self._watched_mono[zone.name] - zone.read_mono)
-            interval_s = min(interval_s, unwatched_s + WITHDRAWN_CHECK_S)
+            interval_s = min(interval_s, unwatched_s + WITHDRAWN_CHECK_INTERVAL_S)
         if not zone.blockers:
             return interval_s
         initial_s = self._zones.settings.provider_of(zone.name).capabilities.refused_s_max
-        return exponential_wait_s(zone.blocked_readings, initial_s or interval_s, interval_s)
+        return exponential_wait_s(zone.blocked_read_count, initial_s or interval_s, interval_s)
 
     def _must_watch(self, zone: ZoneState) -> bool:
         """Return whether only a read would show that a failed address is back in the zone."""

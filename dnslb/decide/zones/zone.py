@@ -13,7 +13,7 @@ from dnslb.model.cname import CNAME
 from dnslb.model.current_time import Now
 from dnslb.model.dns.readiness import Blocker
 from dnslb.model.dns.records import (
-    PAUSE_S_MAX,
+    WRITE_PAUSE_S_MAX,
     Change,
     Failure,
     Plan,
@@ -34,7 +34,7 @@ _UNCONFIRMED_WRITES_MAX = 4
 A small number is enough, because only a few writes can be in flight at once.
 """
 
-_GATED_WAIT_S = 0.05
+_LEASE_RETRY_S = 0.05
 """The delay before a retry if a write was not sent because the lease may have been lost."""
 
 Approvals = Mapping[str, tuple[RRsetKey, frozenset[str]]]
@@ -72,7 +72,7 @@ class ZoneState:
     name: str
     rrsets: dict[RRsetKey, RRset] = field(default_factory=dict)
     cnames: dict[str, str] = field(default_factory=dict)
-    hidden: frozenset[str] = frozenset()
+    shadowed: frozenset[str] = frozenset()
     """The names for which a different zone is authoritative, so that records here have
     no effect.
     """
@@ -134,7 +134,7 @@ class ZoneState:
     """The lagging name servers; this and the next four fields are copied from
     `VerificationReport`.
     """
-    unasked: tuple[str, ...] = ()
+    unqueried: tuple[str, ...] = ()
     not_serving: tuple[str, ...] = ()
     unverified: str | None = None
     served_addresses: tuple[tuple[RRsetKey, tuple[str, ...]], ...] = ()
@@ -170,7 +170,7 @@ class ZoneState:
 
     The mapping is replaced only when its contents change, so callers can compare it by identity.
     """
-    blocked_readings: int = 0
+    blocked_read_count: int = 0
     """The number of consecutive reads in which the readiness check found a problem."""
 
     @property
@@ -198,7 +198,7 @@ class ZoneState:
         This instance no longer reads or writes the zone, so no later success would ever clear them.
         """
         self.marker_errors = self.read_errors = self.write_errors = None
-        self.lagging, self.unasked, self.served_addresses, self.silent = (), (), (), False
+        self.lagging, self.unqueried, self.served_addresses, self.silent = (), (), (), False
         self.not_serving = ()
         self.overdue_servers = frozenset()
         self.quarantine.clear()
@@ -228,7 +228,7 @@ class ZoneState:
         self.unanswered = {key: sent for key, sent in self.unanswered.items() if key.name != name}
         self.cnames.pop(name, None)
         self.wildcards.pop(name, None)
-        self.hidden -= {name}
+        self.shadowed -= {name}
         self.proxied -= {name}
         self._note_blockers({k: blocker for k, blocker in self.blockers.items() if k.name != name})
         self.moved_from.pop(name, None)
@@ -257,7 +257,7 @@ class ZoneState:
 
     def wait_for_lease(self, now: Now) -> None:
         """Delay the next request briefly, because the last one was not sent for lack of a lease."""
-        self.not_before_mono = max(self.not_before_mono, now.mono + _GATED_WAIT_S)
+        self.not_before_mono = max(self.not_before_mono, now.mono + _LEASE_RETRY_S)
 
     def record_marker_failure(self, failure: Failure, now: Now) -> None:
         """Record a failure to read or claim the ownership marker, and back off."""
@@ -273,7 +273,7 @@ class ZoneState:
         """Return whether ``reading`` matches the cached records, and the cache was not marked as
         outdated. It may cover further names, if they have no records.
         """
-        known = (self.rrsets, self.cnames, self.hidden)
+        known = (self.rrsets, self.cnames, self.shadowed)
         if self.wildcards != reading.wildcards or self.proxied != reading.proxied:
             return False
         flags = (self.needs_test_write, self.is_proxy_paused)
@@ -294,7 +294,7 @@ class ZoneState:
         self.rrsets = dict(reading.rrsets)
         self.cnames = dict(reading.cnames)
         self.wildcards = dict(reading.wildcards)
-        self.hidden = reading.hidden
+        self.shadowed = reading.hidden
         self.proxied, self.is_proxy_paused = reading.proxied, reading.is_proxy_paused
         self.names_read = reading.names
         self.basis = reading.basis
@@ -318,7 +318,7 @@ class ZoneState:
         self.vanished_until = expiries
 
     def _note_blockers(self, blockers: Mapping[RRsetKey, Blocker]) -> None:
-        self.blocked_readings = self.blocked_readings + 1 if blockers else 0
+        self.blocked_read_count = self.blocked_read_count + 1 if blockers else 0
         if blockers != self.blockers:
             self.blockers = blockers
             self.quarantine.note_blockers(blockers)
@@ -480,8 +480,8 @@ class ZoneState:
         The first changes are sent at once. While changes continue, each pause doubles so that they
         are batched.
         """
-        is_continued = mono < self.written_mono + self.pause_s + PAUSE_S_MAX
-        self.pause_s = min(2 * self.pause_s, PAUSE_S_MAX) if is_continued else shortest_s
+        is_continued = mono < self.written_mono + self.pause_s + WRITE_PAUSE_S_MAX
+        self.pause_s = min(2 * self.pause_s, WRITE_PAUSE_S_MAX) if is_continued else shortest_s
         self.written_mono = mono
 
     def may_write_at(self, upload_s: float | None) -> float:

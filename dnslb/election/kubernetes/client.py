@@ -47,7 +47,7 @@ from dnslb.net.kubernetes.session import ApiSession, WatchStream
 if TYPE_CHECKING:
     from dnslb.net.kubernetes.connection import ApiServerConnection
 
-_RETRY_BACKOFF = Backoff(first_s=0.25, max_s=30.0)
+_RETRY_BACKOFF = Backoff(initial_s=0.25, max_s=30.0)
 
 
 class KubernetesClient:

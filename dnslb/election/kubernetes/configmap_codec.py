@@ -29,7 +29,7 @@ from dnslb.errors import StoreError
 from dnslb.model.state.stored_state import Flaps
 
 STATE, ADDITIONS_KEY, CLAIM_KEY = "state.json", "additions.json", "claim"
-PACKED = "state.json.xz"
+XZ_KEY = "state.json.xz"
 STATE_BYTES_MAX = 1024 * 1024
 """The API server's limit on the total size of a ConfigMap's values."""
 UNPACKED_BYTES_MAX = 64 * 1024 * 1024
@@ -91,7 +91,7 @@ class ClaimedState(NamedTuple):
 
 def own_data(configmap: KubernetesObject) -> Payload:
     """Return the entries of a ConfigMap that dnslb writes."""
-    keys = (STATE, ADDITIONS_KEY, PACKED, CLAIM_KEY)
+    keys = (STATE, ADDITIONS_KEY, XZ_KEY, CLAIM_KEY)
     return {key: value for key, value in configmap.payload.items() if key in keys}
 
 
@@ -109,12 +109,12 @@ def encode_configmap(claimed_state: ClaimedState, description: str) -> Payload:
     if _size(data) > STATE_BYTES_MAX - _CLAIM_BYTES_MAX:
         # The compressed form has no `STATE` key. Older releases reject such a ConfigMap, so they
         # cannot misread the compressed data.
-        data = {PACKED: _compress(_in_whole_seconds(claimed_state.saved_state))}
+        data = {XZ_KEY: _compress(_in_whole_seconds(claimed_state.saved_state))}
     has_flaps = bool(claimed_state.saved_state.state.checkpoint.guard.flaps)
     if has_flaps and _size(data) > STATE_BYTES_MAX - _CLAIM_BYTES_MAX:
         # The state is still too large, so drop the flap history. The only cost is that flapping
         # endpoints are republished sooner after a leader change.
-        data = {PACKED: _compress(_in_whole_seconds(claimed_state.saved_state, with_flaps=False))}
+        data = {XZ_KEY: _compress(_in_whole_seconds(claimed_state.saved_state, with_flaps=False))}
     if claim is not None:
         data[CLAIM_KEY] = f"{claim.lease_uid} {claim.term} {claim.nonce}"
     if (size := _size(data)) > STATE_BYTES_MAX:
@@ -142,7 +142,7 @@ def decode_configmap(found: KubernetesObject, location: str, namespace: str) -> 
         f"{target}`"
     )
     state, claim = _payload_text(found.payload, STATE), _payload_text(found.payload, CLAIM_KEY)
-    packed = _payload_text(found.payload, PACKED)
+    packed = _payload_text(found.payload, XZ_KEY)
     if packed is not None and state is None:
         saved = from_bytes(_decompress(packed, location, recovery_step), location, recovery_step)
     elif state is None:
@@ -189,9 +189,9 @@ def _decompress(text: str, location: str, recovery_step: str) -> bytes:
         stream = lzma.LZMADecompressor(lzma.FORMAT_XZ)
         data = stream.decompress(base64.b64decode(text, validate=True), UNPACKED_BYTES_MAX)
     except (binascii.Error, ValueError, lzma.LZMAError) as e:
-        raise StoreError(f"{PACKED} in {location} is damaged: {e}; {recovery_step}.") from e
+        raise StoreError(f"{XZ_KEY} in {location} is damaged: {e}; {recovery_step}.") from e
     if not stream.eof:
-        raise StoreError(f"{PACKED} in {location} is truncated or too large; {recovery_step}.")
+        raise StoreError(f"{XZ_KEY} in {location} is truncated or too large; {recovery_step}.")
     return data
 
 

@@ -26,7 +26,7 @@ from dnslb.election.kubernetes.lease import (
     Wait,
     WriteLease,
 )
-from dnslb.election.resignation_backoff import PAUSE_S_MIN, ResignationBackoff, was_clock_set
+from dnslb.election.resignation_backoff import PAUSE_S_MIN, ResignationBackoff, did_clock_jump
 from dnslb.errors import (
     CommandRefused,
     InvalidValue,
@@ -69,10 +69,10 @@ SLEEP_S_MAX = 1.0
 """The longest sleep, so that clock jumps are detected even when nothing else happens."""
 STEP_S = 0.001
 """The shortest sleep. Clocks differ slightly, so a shorter one could wake too early and spin."""
-CLAIM_S_MIN = 5.0
+CLAIM_TIMEOUT_S_MIN = 5.0
 """The minimum timeout for claiming the state. The Lease keeps being renewed meanwhile."""
-QUIESCE_S_MAX = 2.5
-RELEASE_S_MAX = 1.2
+QUIESCE_TIMEOUT_S = 2.5
+RELEASE_TIMEOUT_S = 1.2
 FAILURES_BEFORE_ALERT = 2
 """The number of consecutive failed API calls that raises an alert."""
 
@@ -101,10 +101,10 @@ class LeaseIdentity:
 class ElectorContext:
     """The collaborators of a `KubernetesElector`."""
 
-    objects: KubernetesObjects
+    client: KubernetesObjects
     term_store: TermStore
     workers: DnsWriters
-    note: EventRecorder
+    log: EventRecorder
     alerts: Alerts
     on_error: Callable[[], None]
     """Called for each failed API call, to count it."""
@@ -139,7 +139,7 @@ class KubernetesElector:
         self._failures = 0
         self._call: trio.CancelScope | None = None
         self._last_clock_reading: Now | None = None
-        self._resignations = ResignationBackoff()
+        self._resignation_backoff = ResignationBackoff()
         self.watched_lease: Watchable[KubernetesObject | None] = Watchable(None)
         """The Lease as last reported by the watch."""
 
@@ -191,7 +191,7 @@ class KubernetesElector:
     def _now(self) -> Now:
         """Return the time, dropping the lease if the wall clock jumped (`safety.md` 1.1)."""
         now = self._clock.now()
-        if self._last_clock_reading is not None and was_clock_set(self._last_clock_reading, now):
+        if self._last_clock_reading is not None and did_clock_jump(self._last_clock_reading, now):
             self._election.invalidate_tenure(now)
         self._last_clock_reading = now
         return now
@@ -237,7 +237,7 @@ class KubernetesElector:
 
     async def _claim_once(self, tenure: LeaseTenure) -> bool:
         """Try once to claim the stored state. Return False if the attempt should be retried."""
-        timeout_s = max(self._election.timing.deadline_s, CLAIM_S_MIN)
+        timeout_s = max(self._election.timing.deadline_s, CLAIM_TIMEOUT_S_MIN)
         try:
             with trio.move_on_after(timeout_s) as scope:
                 epoch = await self._context.term_store.begin_term(
@@ -291,7 +291,7 @@ class KubernetesElector:
             self._call = None
 
     async def _send(self, next_call: ReadLease | WriteLease) -> None:
-        objects, election = self._context.objects, self._election
+        objects, election = self._context.client, self._election
         if isinstance(next_call, ReadLease):
             election.on_read(await objects.read(ObjectKind.LEASE, self._identity.name), self._now())
             return
@@ -304,7 +304,7 @@ class KubernetesElector:
             answer = await objects.replace(next_call.existing, next_call.payload)
         election.on_write_succeeded(answer, self._now())
         if next_call.step != "renew" or not was_holder:
-            self._context.note("lease", _DONE[next_call.step].format(where=self._identity.subject))
+            self._context.log("lease", _DONE[next_call.step].format(where=self._identity.subject))
 
     def _on_call_succeeded(self) -> None:
         self._failures = 0
@@ -335,7 +335,7 @@ class KubernetesElector:
         while True:
             pause_s = self._election.timing.retry_s
             try:
-                async with context.objects.watch(ObjectKind.LEASE, identity.name) as changes:
+                async with context.client.watch(ObjectKind.LEASE, identity.name) as changes:
                     async for lease_object in changes:
                         self._on_watch_event(lease_object)
                         context.alerts.clear(Kind.KUBERNETES_WATCH)
@@ -371,7 +371,7 @@ class KubernetesElector:
         if holder:
             self._context.alerts.clear(Kind.LEASE_STATE)
         holder_text = f"{holder} holds" if holder else "no instance holds"
-        self._context.note("lease", f"{holder_text} the Lease {self._identity.subject}")
+        self._context.log("lease", f"{holder_text} the Lease {self._identity.subject}")
 
     # ---------------------------------------------------------------------------- giving it up
 
@@ -395,14 +395,14 @@ class KubernetesElector:
         if not election.is_candidate or (not election.tenure_at(now.boot) and election.has_left):
             return
         if backs_off:
-            pause_s, text = self._resignations.add(reason, now.mono)
+            pause_s, text = self._resignation_backoff.add(reason, now.mono)
         else:
             pause_s = PAUSE_S_MIN
             text = (
                 f"releasing the Lease for another instance to take over, because {reason}; "
                 f"this instance will not try to reacquire it for {pause_s:g} s"
             )
-        self._context.note("resigned", text)
+        self._context.log("resigned", text)
         token = None if self._current_lease is None else self._current_lease.token
         self._election.give_up(now.boot + pause_s)
         self._publish_lease()
@@ -446,7 +446,7 @@ class KubernetesElector:
         """
         is_quiescent = self._current_lease is None
         if self._current_lease is not None:
-            with trio.move_on_after(QUIESCE_S_MAX):
+            with trio.move_on_after(QUIESCE_TIMEOUT_S):
                 await self._context.workers.quiesce(self._current_lease.token)
                 is_quiescent = True
         self._election.give_up(math.inf)
@@ -457,7 +457,7 @@ class KubernetesElector:
         if self._call is not None:
             self._call.cancel()
         self._wakeup.set()
-        with trio.move_on_after(RELEASE_S_MAX):
+        with trio.move_on_after(RELEASE_TIMEOUT_S):
             while not self._election.has_left:
                 await self._step_done.wait()
 

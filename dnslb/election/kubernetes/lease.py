@@ -119,7 +119,7 @@ Jitter = Callable[[], float]
 """A function that returns a uniform random number between 0 and 1."""
 Step = Literal["create", "acquire", "renew", "release"]
 
-SPREAD_S = 0.1
+JITTER_S_MAX = 0.1
 """The maximum random delay that spreads out candidates waiting for the same expiry."""
 ACQUIRE_JITTER = 1.2
 """client-go's JitterFactor for the retries of candidates."""
@@ -237,7 +237,7 @@ class LeaseElection:
         # When the Lease's current version was first observed, on the boot clock.
         self.changed_at = -math.inf
         # When the observed Lease expires, so that we may acquire it.
-        self._free_at = -math.inf
+        self._acquirable_at = -math.inf
         # No request is sent before this time (backoff).
         self._retry_at = -math.inf
         self._renew_at = -math.inf
@@ -270,7 +270,7 @@ class LeaseElection:
         """Return the holder's identity at ``now_boot``, or "" if the Lease has expired."""
         if self.is_ours:
             return self.holder if self.tenure_at(now_boot) is not None else ""
-        return self.holder if now_boot < self._free_at else ""
+        return self.holder if now_boot < self._acquirable_at else ""
 
     @property
     def is_candidate(self) -> bool:
@@ -349,24 +349,24 @@ class LeaseElection:
         # Compare versions, not content: a holder with a frozen wall clock renews with identical
         # content.
         if version_of(found) != version_of(self._lease_object):
-            self.changed_at, self._free_at = at, self._expiry_of(found, record, at)
+            self.changed_at, self._acquirable_at = at, self._expiry_of(found, record, at)
         self._lease_object, self.record = found, record
 
     def _expiry_of(
         self, found: KubernetesObject | None, record: LeaseRecord | None, at: float
     ) -> float:
         """Return when a Lease version that was first observed at ``at`` may be taken over."""
-        spread_s = self._jitter() * SPREAD_S
+        spread_s = self._jitter() * JITTER_S_MAX
         own_duration_s = self.timing.duration_s
         if found is None or record is None:
-            return self._free_at
+            return self._acquirable_at
         if record.is_released and record == self.record:
-            return self._free_at  # Only the metadata has changed.
+            return self._acquirable_at  # Only the metadata has changed.
         if self._is_released_by_holder(found, record, at) and own_duration_s > RELEASED_DURATION_S:
             return at + spread_s
         if self._is_handed_to_us(found, record):
             return at
-        return max(self._free_at, at + max(record.duration_s, own_duration_s) + spread_s)
+        return max(self._acquirable_at, at + max(record.duration_s, own_duration_s) + spread_s)
 
     def _is_released_by_holder(
         self, found: KubernetesObject, record: LeaseRecord, now_boot: float
@@ -379,7 +379,7 @@ class LeaseElection:
         before = self.record
         if before is None or self._lease_object is None or self._lease_object.uid != found.uid:
             # The holder of a deleted Lease may still be writing, and cannot have released this one.
-            return record.is_released and now_boot >= self._free_at
+            return record.is_released and now_boot >= self._acquirable_at
         is_new = record.acquired != before.acquired and record.transitions >= before.transitions
         return record.is_released and is_new
 
@@ -419,8 +419,8 @@ class LeaseElection:
             if now_boot < self._renew_at:
                 return Wait(self._renew_at)
             return self._write("renew", now, record)
-        if now_boot < self._free_at:
-            return Wait(self._free_at)
+        if now_boot < self._acquirable_at:
+            return Wait(self._acquirable_at)
         if record.transitions >= TRANSITIONS_MAX:
             self.problem = "its leaseTransitions counter has reached the maximum"
             return Wait(math.inf)

@@ -72,17 +72,17 @@ PROBE_INTERVAL_S = 30.0
 """How often the holder tests that it can still update the ConfigMap."""
 RETRY_S = 2.0
 """The polling interval after a failure, and while the watch is down."""
-CHECK_SPACING_S = 0.5
+REPAIR_INTERVAL_S_MIN = 0.5
 """The minimum interval between two repairs of the ConfigMap, in case another controller keeps
 reverting them.
 """
 HAND_OVER_AFTER_S = 10.0
 """How long the holder retries failing updates of an intact ConfigMap before it steps down."""
-LOST_ALERT_S = 3600.0
+STATE_LOST_ALERT_S = 3600.0
 """How long the lost-state alert stays active; dnslb cannot detect when it has been handled."""
-STATE_ALERT, LOST = Kind.KUBERNETES_STATE, Kind.KUBERNETES_STATE_LOST
+STATE_ALERT, LOSS_ALERT = Kind.KUBERNETES_STATE, Kind.KUBERNETES_STATE_LOST
 _DNS_NOT_UPDATED = "DNS is not updated"
-_RETRY_BACKOFF = Backoff(first_s=0.5, max_s=30.0)
+_RETRY_BACKOFF = Backoff(initial_s=0.5, max_s=30.0)
 
 _LossCause = Literal["deleted", "emptied", "damaged", "replaced"]
 _Alert = tuple[Severity, str, str]
@@ -97,7 +97,7 @@ class _TermSuperseded(StoreError):
 class _LastSeen:
     """The newest known state, and the ConfigMap as it was last read or written."""
 
-    kept: ClaimedState
+    state: ClaimedState
     configmap: KubernetesObject | None
     """The ConfigMap object, or None if it does not exist."""
     loss: _LossCause | None = None
@@ -108,7 +108,7 @@ class _LastSeen:
 
     def is_intact_in(self, configmap: KubernetesObject) -> bool:
         """Return whether ``configmap`` still has the data that was last read or written."""
-        if self.loss is not None or self.configmap is None or self.kept.claim is None:
+        if self.loss is not None or self.configmap is None or self.state.claim is None:
             return False
         return own_data(configmap) == own_data(self.configmap)
 
@@ -139,7 +139,7 @@ class KubernetesStateStore:
         record_event: EventRecorder = _ignore_event,
         hand_over: Callable[[str], Awaitable[None]] | None = None,
     ) -> None:
-        self._objects = objects
+        self._client = objects
         self._namespace = namespace
         self._name = name
         self._clock = clock
@@ -203,7 +203,7 @@ class KubernetesStateStore:
         failures = 0
         while True:
             try:
-                async with self._objects.watch(ObjectKind.CONFIG_MAP, self._name) as changes:
+                async with self._client.watch(ObjectKind.CONFIG_MAP, self._name) as changes:
                     async for configmap in changes:
                         failures, self._watch_alert = 0, None
                         self._set_alert(self._alert)
@@ -234,7 +234,7 @@ class KubernetesStateStore:
         return self._last_seen
 
     def _publish_if_changed(self) -> None:
-        saved_state = self._snapshot.kept.saved_state
+        saved_state = self._snapshot.state.saved_state
         if self._publish is not None and saved_state.state != self._published_state:
             self._published_state = saved_state.state
             self._publish(saved_state.state, saved_state.guard_age_s(self._clock.now().wall))
@@ -270,7 +270,7 @@ class KubernetesStateStore:
                 self._failing_since = None
                 self._set_alert(None)
                 if was_rewritten:
-                    await trio.sleep(CHECK_SPACING_S)
+                    await trio.sleep(REPAIR_INTERVAL_S_MIN)
 
     async def _check(self) -> bool:
         """Read the ConfigMap; as the holder, also restore it or test that it is writable.
@@ -287,7 +287,7 @@ class KubernetesStateStore:
                     if snapshot.loss is None:
                         await self._probe_write_access(snapshot)
                     else:
-                        await self._write(snapshot, snapshot.kept)
+                        await self._write(snapshot, snapshot.state)
                 except KubernetesConflict:
                     continue
                 return snapshot.loss is not None
@@ -302,7 +302,7 @@ class KubernetesStateStore:
         assert snapshot.configmap is not None
         self._refuse_immutable(snapshot.configmap)
         if self._failing_since is not None or self._clock.now().mono >= self._probe_at:
-            configmap = await self._objects.replace(snapshot.configmap, snapshot.configmap.payload)
+            configmap = await self._client.replace(snapshot.configmap, snapshot.configmap.payload)
             self._last_seen = replace(snapshot, configmap=configmap)
             self._postpone_probe()
 
@@ -357,10 +357,10 @@ class KubernetesStateStore:
 
         Raises `KubernetesError`, and `StoreError` if its content cannot be trusted.
         """
-        configmap = await self._objects.read(ObjectKind.CONFIG_MAP, self._name)
+        configmap = await self._client.read(ObjectKind.CONFIG_MAP, self._name)
         old_snapshot = self._last_seen
         if configmap is None or not configmap.payload:
-            kept = ClaimedState(SavedState(), None) if old_snapshot is None else old_snapshot.kept
+            kept = ClaimedState(SavedState(), None) if old_snapshot is None else old_snapshot.state
             loss: _LossCause = "deleted" if configmap is None else "emptied"
             snapshot = _LastSeen(kept, configmap, None if kept.claim is None else loss)
         elif old_snapshot is not None and old_snapshot.is_intact_in(configmap):
@@ -383,10 +383,10 @@ class KubernetesStateStore:
             # application.
             if old_snapshot is None or self._claim is None or not own_data(found):
                 raise
-            return _LastSeen(old_snapshot.kept, found, "damaged")
+            return _LastSeen(old_snapshot.state, found, "damaged")
         if old_snapshot is None:
             return _LastSeen(stored_state, found)
-        known = old_snapshot.kept
+        known = old_snapshot.state
         if self._claim is None:
             is_current = not stored_state.predates(known)
         else:
@@ -398,7 +398,7 @@ class KubernetesStateStore:
 
     async def _confirm_lease(self, claim: Claim) -> None:
         """Read the Lease, and raise `_TermSuperseded` unless it still matches ``claim``."""
-        lease = await self._objects.read(ObjectKind.LEASE, self._name)
+        lease = await self._client.read(ObjectKind.LEASE, self._name)
         if (
             lease is None
             or lease.uid != claim.lease_uid
@@ -419,7 +419,7 @@ class KubernetesStateStore:
             with self._as_store_error("cannot be claimed"):
                 for _ in range(CONFLICTS_MAX):
                     snapshot = await self._read()
-                    saved_state, previous_claim = snapshot.kept
+                    saved_state, previous_claim = snapshot.state
                     if not claim.keeps_epoch_of(previous_claim):
                         if previous_claim is not None:
                             # The existing claim on the ConfigMap is either from a newer leader, or
@@ -458,11 +458,11 @@ class KubernetesStateStore:
             with trio.move_on_after(remaining_s), self._as_store_error("is unchanged"):
                 for _ in range(CONFLICTS_MAX):
                     snapshot = await self._read() if self._must_read else self._snapshot
-                    if snapshot.kept.claim != claim:
+                    if snapshot.state.claim != claim:
                         # Another instance may have become leader and claimed the ConfigMap while we
                         # waited, so check that we still hold the Lease.
                         await self._confirm_lease(claim)
-                    saved = snapshot.kept.saved_state.with_changes(changes, self._clock.now().wall)
+                    saved = snapshot.state.saved_state.with_changes(changes, self._clock.now().wall)
                     try:
                         await self._write(snapshot, ClaimedState(saved, claim))
                     except KubernetesConflict:
@@ -507,7 +507,7 @@ class KubernetesStateStore:
         assert claim is not None
         # Keep the save time strictly increasing even if the clock goes back, so that copies can be
         # ordered.
-        wall = max(self._clock.now().wall, snapshot.kept.saved_state.saved_wall + 0.001)
+        wall = max(self._clock.now().wall, snapshot.state.saved_state.saved_wall + 0.001)
         claimed_state = ClaimedState(replace(claimed_state.saved_state, saved_wall=wall), claim)
         data = await self._encode_state(claimed_state)
         self._must_read = True
@@ -515,10 +515,10 @@ class KubernetesStateStore:
             await self._confirm_lease(claim)
         try:
             if snapshot.configmap is None:
-                configmap = await self._objects.create(ObjectKind.CONFIG_MAP, self._name, data)
+                configmap = await self._client.create(ObjectKind.CONFIG_MAP, self._name, data)
             else:
                 self._refuse_immutable(snapshot.configmap)
-                configmap = await self._objects.replace(snapshot.configmap, data)
+                configmap = await self._client.replace(snapshot.configmap, data)
         except KubernetesOutcomeUnknown as error:
             configmap = await self._read_back(data, error)
         self._last_seen, self._must_read = _LastSeen(claimed_state, configmap), False
@@ -545,7 +545,7 @@ class KubernetesStateStore:
         sentence = f"{self._description} may or may not have been updated. {error}"
         with trio.move_on_after(READ_BACK_S_MAX):
             try:
-                configmap = await self._objects.read(ObjectKind.CONFIG_MAP, self._name)
+                configmap = await self._client.read(ObjectKind.CONFIG_MAP, self._name)
             except KubernetesError as read_error:
                 raise StoreUncertain(sentence) from read_error
             if configmap is not None and configmap.payload == data:
@@ -578,9 +578,9 @@ class KubernetesStateStore:
             "check what is in effect with dnslbctl overrides and dnslbctl changes, then "
             "reapply the missing overrides. This alert clears after an hour"
         )
-        self._alerts.put("warning", LOST, f"{self._namespace}/{self._name}", sentence, step)
-        await trio.sleep(LOST_ALERT_S)
-        self._alerts.clear(LOST)
+        self._alerts.put("warning", LOSS_ALERT, f"{self._namespace}/{self._name}", sentence, step)
+        await trio.sleep(STATE_LOST_ALERT_S)
+        self._alerts.clear(LOSS_ALERT)
 
     def _next_step(self, error: DnslbError, consequence: str) -> str:
         return f"{next_step(error, self._namespace)}; {consequence}"

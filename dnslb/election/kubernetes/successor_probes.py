@@ -30,8 +30,8 @@ from dnslb.election.kubernetes.cluster_status import instance_id_of
 from dnslb.election.kubernetes.elector import KubernetesElector, LeaseIdentity
 from dnslb.errors import KubernetesConflict, KubernetesError
 from dnslb.model.election.successor_probe_messages import (
+    PROBE_TIMEOUT_S,
     REPLY_S_MAX,
-    ROUND_S,
     ProbeReply,
     ProbeRequest,
 )
@@ -45,8 +45,8 @@ providers.
 
 Each replica replies in an annotation with this key plus a dash and the replica's nonce.
 """
-_REPLY_WAIT_S = (REPLY_S_MAX + ROUND_S) / 2
-_EDIT_S_MAX = 2.0
+_REPLY_WAIT_S = (REPLY_S_MAX + PROBE_TIMEOUT_S) / 2
+_EDIT_TIMEOUT_S = 2.0
 
 Annotations = Mapping[str, JsonValue]
 T = TypeVar("T")
@@ -77,7 +77,7 @@ class LeaseSuccessors:
     """
 
     identity: LeaseIdentity
-    objects: KubernetesObjects
+    client: KubernetesObjects
     elector: KubernetesElector
     probe: Probe
     _request_numbers: Iterator[int] = field(default_factory=lambda: count(1), init=False)
@@ -136,12 +136,12 @@ class LeaseSuccessors:
         failing.
         """
         failure = "timed out"
-        with trio.move_on_after(_EDIT_S_MAX):
+        with trio.move_on_after(_EDIT_TIMEOUT_S):
             while True:
                 try:
-                    lease = await self.objects.read(ObjectKind.LEASE, self.identity.name)
+                    lease = await self.client.read(ObjectKind.LEASE, self.identity.name)
                     if lease is not None and (annotations := edit(lease)) is not None:
-                        await self.objects.replace(_annotated(lease, annotations), lease.payload)
+                        await self.client.replace(_annotated(lease, annotations), lease.payload)
                     return
                 except KubernetesConflict:
                     await trio.sleep(0.05)

@@ -60,7 +60,7 @@ def check_certificates_step(*member_ids: str) -> str:
     )
 
 
-def left_behind_step(local_id: str, peer: str) -> str:
+def other_cluster_step(local_id: str, peer: str) -> str:
     """Return the next step for a member without a leader whose peer is in another cluster."""
     return f"if {peer} was recovered with dnslb raft recover, stop {local_id}, {_RESET_STEP}"
 

@@ -21,10 +21,10 @@ from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.net.clock import move_deadline
 from dnslb.ports import PublishLease
 
-CATCH_UP_S = 2.0
+CATCH_UP_TIMEOUT_S = 2.0
 PREFERRED_WAIT_S = 0.5
 """How long a transfer waits for the best successor to catch up before it also tries the others."""
-LEAVE_S_MAX = 1.2
+LEAVE_TIMEOUT_S = 1.2
 UNSTABLE_LOSSES, UNSTABLE_WINDOW_S = 8, 10.0
 """The lease counts as unstable if a leader loses it this many times within this many seconds."""
 NO_LEASE_S_MAX = 5.0
@@ -73,12 +73,12 @@ class RaftElector:
         # If this leader has given up its lease, the time at which it also gives up the Raft
         # leadership, so that a new term can start.
         self._step_down_at = math.inf
-        self._resignations = ResignationBackoff()
+        self._resignation_backoff = ResignationBackoff()
         self._sleep_scope = trio.CancelScope()
         self._transfer_lock = trio.Lock()
         self.interruptions = 0
         """How often the lease was lost, or a leadership transfer was begun."""
-        self.named_term = -1
+        self.designated_term = -1
         """The last term for which an operator named this member as the leader."""
 
     @property
@@ -173,7 +173,7 @@ class RaftElector:
         member, now = self._member, self._node.clock.now()
         if member.role != "leader" or self._resigned_term == member.term:
             return
-        pause_s, text = self._resignations.add(reason, now.mono)
+        pause_s, text = self._resignation_backoff.add(reason, now.mono)
         # Until the backoff ends, this member stays the leader, but without a lease.
         self._resigned_term, self._step_down_at = member.term, now.mono + pause_s
         self._note("resigned", text, term=member.term)
@@ -253,7 +253,7 @@ class RaftElector:
         """
         member = self._member
         began_mono = self._node.clock.now().mono
-        deadline = began_mono + CATCH_UP_S
+        deadline = began_mono + CATCH_UP_TIMEOUT_S
         while True:
             if not self._is_leader_in(term):
                 raise CommandRefused(
@@ -282,7 +282,7 @@ class RaftElector:
         member = self._member
         connected_voters = member.configuration.voters & self._node.transport.peers
         if member.role == "leader" and connected_voters:
-            with trio.move_on_after(LEAVE_S_MAX):
+            with trio.move_on_after(LEAVE_TIMEOUT_S):
                 try:
                     await self.hand_over_with_reason(None, "this member is shutting down")
                     return

@@ -18,10 +18,10 @@ import trio
 from dnslb.election.interfaces import DaemonServices, EventRecorder
 from dnslb.election.raft.consensus.context import RaftSettings
 from dnslb.election.raft.consensus.core import RaftMember, bootstrap_cluster
-from dnslb.election.raft.consensus.lease import PROFILES
+from dnslb.election.raft.consensus.lease import TIMING_PROFILES
 from dnslb.election.raft.consensus.log import BOOTSTRAP_EPOCH, RaftLog
 from dnslb.election.raft.elector import RaftElector
-from dnslb.election.raft.membership.admin import READ_ONLY, MembershipChanges, RaftCommands
+from dnslb.election.raft.membership.admin import QUERY_COMMANDS, MembershipChanges, RaftCommands
 from dnslb.election.raft.membership.bootstrap import ClusterBootstrap
 from dnslb.election.raft.membership.removals import RemovalNotices
 from dnslb.election.raft.network import peer_messages as peers
@@ -33,7 +33,7 @@ from dnslb.election.raft.peers.forwarding import LeaderForwarding
 from dnslb.election.raft.peers.peer_clocks import CLOCK
 from dnslb.election.raft.peers.peer_queries import (
     LOCAL_QUERY_PATHS,
-    NAMED,
+    NAMED_LEADER_PATH,
     PROBE,
     REVISION,
     OwnAlerts,
@@ -54,7 +54,7 @@ from dnslb.election.raft.storage.lost_database_rewrite import (
 from dnslb.election.raft.storage.sibling_directories import last_stopped_sibling
 from dnslb.election.raft.storage.sqlite_store import SqliteStore
 from dnslb.election.raft.storage.state_machine import (
-    CNAME_SINCE,
+    CNAME_VERSION,
     COMMAND_VERSION,
     RaftStateStore,
     RecordMarkers,
@@ -69,7 +69,7 @@ from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.views.status import StatusAlert
 from dnslb.net.clock import Clock
 
-LET_LEAD_S = 1.0
+HANDOVER_RETRY_S = 1.0
 """How often a leader with an invalid configuration looks for another member to take over."""
 
 
@@ -162,7 +162,7 @@ class RaftElection:
             self.watch = StateDirectoryMonitor(
                 storage.directory, files, self.own_alerts, record_event, RESTART_ADVICE
             )
-            self.watched_elector = DirectoryGuardedElector(elector, self.watch)
+            self.guarded_elector = DirectoryGuardedElector(elector, self.watch)
 
             # Requests and reports between members.
             self.forwarding = forwarding = LeaderForwarding(node, self, record_event)
@@ -205,7 +205,7 @@ class RaftElection:
         dial: Dial,
         verify_peer: VerifyPeer,
     ) -> RaftNode:
-        me, timings = options.me, PROFILES[options.profile]
+        me, timings = options.me, TIMING_PROFILES[options.profile]
         settings = RaftSettings(timings, COMMAND_VERSION, compacts_in_background=True)
         member = RaftMember(me.id, self._storage.log, self.machine, settings, rng, clock.now())
         return RaftNode(
@@ -271,7 +271,7 @@ class RaftElection:
             self._check_agreement()
 
     def _check_agreement(self) -> None:
-        without_cname = tuple(self.node.members_lacking_version(CNAME_SINCE))
+        without_cname = tuple(self.node.members_lacking_version(CNAME_VERSION))
         agreement = self.status.members.agreed_digest(self.voters), without_cname
         if agreement != self._agreed_config:
             self._agreed_config = agreement
@@ -345,7 +345,7 @@ class RaftElection:
         """
         member = self.node.member
         while True:
-            await trio.sleep(LET_LEAD_S)
+            await trio.sleep(HANDOVER_RETRY_S)
             others = self.status.members.voters_with_other_config()
             if member.role != "leader" or not others:
                 continue
@@ -358,7 +358,7 @@ class RaftElection:
     # ----------------------------------------------------------------------- commands and reads
 
     async def execute(self, command: ClusterCommand) -> ClusterReply:
-        if self._dry_run and command.name not in READ_ONLY:
+        if self._dry_run and command.name not in QUERY_COMMANDS:
             await trio.lowlevel.checkpoint()
             member_id = self.node.member.id
             raise CommandRefused(
@@ -392,8 +392,8 @@ class RaftElection:
             return await self.router.handle_stamp_query(parameters)
         if path == REVISION:
             return self.router.handle_revision_query(parameters)
-        if path == NAMED:
-            self.elector.named_term = int(parameters["term"])
+        if path == NAMED_LEADER_PATH:
+            self.elector.designated_term = int(parameters["term"])
             return b""
         if path == CLOCK:
             return self.status.clocks.handle_query()
@@ -422,7 +422,7 @@ class RaftElection:
 
     def set_alerts(self, alerts: Sequence[StatusAlert]) -> None:
         """Set this member's alerts, which the other members also show while it is the leader."""
-        self.status.shared_alerts.set_own(alerts)
+        self.status.shared_alerts.set_own_alerts(alerts)
 
     # ------------------------------------------------------------------------------ markers
 

@@ -29,7 +29,7 @@ from dnslb.election.raft.consensus.messages import (
 )
 from dnslb.election.raft.consensus.proposals import ProposalResult
 from dnslb.election.raft.network.handshake import (
-    RENEWAL_S,
+    RUN_ID_RENEWAL_S,
     RUN_IDS_SINCE,
     ConnectionFailure,
     Hello,
@@ -44,7 +44,7 @@ from dnslb.election.raft.network.transport import (
     accept_any_peer,
     dial_tcp,
 )
-from dnslb.election.resignation_backoff import was_clock_set
+from dnslb.election.resignation_backoff import did_clock_jump
 from dnslb.errors import CommandRefused, StoreError
 from dnslb.model.current_time import Now
 from dnslb.net.clock import Clock, move_deadline
@@ -119,7 +119,7 @@ class RaftNode:
         self._snapshot_wanted = trio.lowlevel.ParkingLot()
         self._sleep_scope = trio.CancelScope()
         self._last_now = clock.now()
-        self._renewal_at = self._last_now.mono + RENEWAL_S
+        self._renewal_at = self._last_now.mono + RUN_ID_RENEWAL_S
         self._renewed_at_index = member.log.last
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -145,7 +145,7 @@ class RaftNode:
             if self.clock.now().mono >= due_mono:
                 self._execute_effects(self.member.tick(self._now()))
             if self._last_now.mono >= self._renewal_at:
-                self._renewal_at = self._last_now.mono + RENEWAL_S
+                self._renewal_at = self._last_now.mono + RUN_ID_RENEWAL_S
                 if self.member.log.last != self._renewed_at_index:
                     self.renew_run()
             self._schedule_tick()
@@ -170,7 +170,7 @@ class RaftNode:
     def _now(self) -> Now:
         """Return the time, dropping the lease if the wall clock jumped (`safety.md` 1.1)."""
         now = self.clock.now()
-        if was_clock_set(self._last_now, now):
+        if did_clock_jump(self._last_now, now):
             self.member.drop_lease()
         self._last_now = now
         return now

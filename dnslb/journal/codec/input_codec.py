@@ -83,8 +83,8 @@ from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
 # Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.journal.inputs")
 
-_TO_LETTERS = bytes.maketrans(bytes((UNKNOWN, UP, DOWN)), b"?ud")
-_FROM_LETTERS = bytes.maketrans(b"?ud", bytes((UNKNOWN, UP, DOWN)))
+_VOTES_TO_LETTERS = bytes.maketrans(bytes((UNKNOWN, UP, DOWN)), b"?ud")
+_LETTERS_TO_VOTES = bytes.maketrans(b"?ud", bytes((UNKNOWN, UP, DOWN)))
 _NONZERO_BYTE = re.compile(rb"[^\0]")
 _CHANGED_SHARE_MAX = 0.1
 _MONITOR_LISTS_MAX = 200
@@ -372,7 +372,7 @@ class EventWriter:
         self._reports: dict[str, Report] = {}
         self._state = StoredState()
         self._has_active_config = False
-        self._newest: dict[str, tuple[Event, Now]] = {}
+        self._last_events: dict[str, tuple[Event, Now]] = {}
 
     def current_state_events(self) -> Iterator[tuple[Event, Now]]:
         """Yield the events that describe the current state, for repeating at the start of a new
@@ -381,29 +381,29 @@ class EventWriter:
         These are the latest settings, lease, member comparison, stored state and agent reports, and
         any name server responses that differ from what was written.
         """
-        yield from self._newest.values()
+        yield from self._last_events.values()
 
     def remember(self, event: Event, now: Now) -> None:
         """Remember an event for `current_state_events` without encoding it."""
         match event:
             case SettingsChanged():
-                self._newest["settings"] = event, now
+                self._last_events["settings"] = event, now
             case LeaseChanged(lease):
-                self._newest["lease"] = event, now
+                self._last_events["lease"] = event, now
                 if lease is None:
                     self._forget_propagation_results()
             case MemberConfigsCompared():
-                self._newest["members"] = event, now
+                self._last_events["members"] = event, now
             case StateLoaded():
-                self._newest["state"] = event, now
+                self._last_events["state"] = event, now
             case Committed(_, state):
-                self._newest["state"] = StateLoaded(state, self._guard_age_s(state, now)), now
+                self._last_events["state"] = StateLoaded(state, self._guard_age_s(state, now)), now
             case ReportArrived(report):
-                self._newest[f"report {report.agent}"] = event, now
+                self._last_events[f"report {report.agent}"] = event, now
             case PublicationChecked(verification):
-                self._newest.pop(f"sighted {verification.zone}", None)
+                self._last_events.pop(f"sighted {verification.zone}", None)
                 if verification.answered:
-                    self._newest[f"sighted {verification.zone}"] = event, now
+                    self._last_events[f"sighted {verification.zone}"] = event, now
             case ZoneResultBatch(results):
                 for result in results:
                     self.remember(result, now)
@@ -411,8 +411,8 @@ class EventWriter:
                 pass
 
     def _forget_propagation_results(self) -> None:
-        for stale_key in [key for key in self._newest if key.startswith("sighted ")]:
-            del self._newest[stale_key]
+        for stale_key in [key for key in self._last_events if key.startswith("sighted ")]:
+            del self._last_events[stale_key]
 
     def _guard_age_s(self, state: StoredState, now: Now) -> float:
         """Return the seconds since the withdrawal guard's part of ``state`` was last updated.
@@ -420,7 +420,7 @@ class EventWriter:
         A commit that only stores an operator's command leaves that part unchanged, and does not
         reset the age.
         """
-        match self._newest.get("state"):
+        match self._last_events.get("state"):
             case (StateLoaded(loaded_state, age_s), loaded_at) if loaded_state.checkpoint.guard is (
                 state.checkpoint.guard
             ):
@@ -638,8 +638,8 @@ def _changed_vote_indexes(old_report: Report, new_report: Report) -> Iterator[in
 
 
 def _to_letters(votes: bytes) -> str:
-    return votes.translate(_TO_LETTERS).decode("ascii")
+    return votes.translate(_VOTES_TO_LETTERS).decode("ascii")
 
 
 def _votes(letters: str) -> bytes:
-    return letters.encode("ascii").translate(_FROM_LETTERS)
+    return letters.encode("ascii").translate(_LETTERS_TO_VOTES)

@@ -50,7 +50,7 @@ class OutputWriter:
         self._written_changes: dict[str, ChangeView] = {}
         self._agents: list[AgentStatusEntry] = []
         self._alerts: tuple[StatusAlert, ...] = ()
-        self._gate: str | None = None
+        self._gate_reason: str | None = None
 
     def lines(self, actions: Iterable[Action]) -> Iterator[JournalLine]:
         for action in actions:
@@ -73,8 +73,8 @@ class OutputWriter:
         if agents != self._agents:
             self._agents = agents
             yield AgentsLine(agents)
-        if status.attention is not self._alerts or status.gate != self._gate:
-            self._alerts, self._gate = status.attention, status.gate
+        if status.attention is not self._alerts or status.gate != self._gate_reason:
+            self._alerts, self._gate_reason = status.attention, status.gate
             yield AlertListLine([AlertLine.of(alert) for alert in status.attention], status.gate)
 
     def _loadbalancers(
@@ -89,9 +89,9 @@ class OutputWriter:
             del self._endpoint_lines[name]
             yield LoadBalancerRemovedLine(wall, name)
         for view in updated_views:
-            yield self._loadbalancer(view, wall)
+            yield self._loadbalancer_line(view, wall)
 
-    def _loadbalancer(self, view: LoadBalancerView, wall: float) -> LoadBalancerLine:
+    def _loadbalancer_line(self, view: LoadBalancerView, wall: float) -> LoadBalancerLine:
         old_lines = self._endpoint_lines.get(view.name, {})
         new_lines = {
             endpoint_view.endpoint.id: EndpointLine(

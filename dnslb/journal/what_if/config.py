@@ -62,7 +62,7 @@ class InactivePeriod(NamedTuple):
 class WhatIfResult(NamedTuple):
     """The result of a what-if simulation."""
 
-    made: list[SimulatedChange]
+    simulated: list[SimulatedChange]
     """The DNS changes that the simulation made."""
     real: list[ChangeView]
     """The DNS changes recorded in the journal, newest first."""
@@ -95,12 +95,12 @@ def _recorded_indexes(monitors: MonitorList, recorded: MonitorList) -> list[int 
         name, url_matches = monitors.names_of(index)[:1], by_key[check.url]
         matches = by_key[check.url, check.host_header] or (by_key[check.url, name] if name else [])
         matches = matches or (url_matches if len(url_matches) == 1 else [])
-        return max(matches, key=lambda i: _equal_fields(check, recorded.monitors[i]), default=None)
+        return max(matches, key=lambda i: _similarity(check, recorded.monitors[i]), default=None)
 
     return [find_recorded_index(index, check) for index, check in enumerate(monitors.monitors)]
 
 
-def _equal_fields(left: Monitor, right: Monitor) -> int:
+def _similarity(left: Monitor, right: Monitor) -> int:
     return sum(getattr(left, field.name) == getattr(right, field.name) for field in fields(Monitor))
 
 

@@ -22,11 +22,11 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.views.status import ChangeView, StatusAlert
 from dnslb.model.votes.health import DOWN, Report
 
-SETTLE_S = 120.0
+WARM_UP_S = 120.0
 """Simulated warm-up time: a simulation starts like a new daemon and needs time to settle."""
-OBSERVE_S = 600.0
+OUTAGE_DURATION_S = 600.0
 """How long the simulation runs after the outage begins."""
-REPEAT_S = 10.0
+REPORT_INTERVAL_S = 10.0
 _AGENT = "agent:"
 _SIMULATED_REASON = Reason("other", "simulated")
 
@@ -65,7 +65,7 @@ def simulate_outage(
     outage = _resolve_subjects(state, subjects)
     reports = list(state.fresh_reports)
     simulation = Simulation(state.settings, state)
-    _advance(simulation, reports, SETTLE_S)
+    _advance(simulation, reports, WARM_UP_S)
     began_wall = simulation.now.wall
     status, baseline_count = simulation.status, len(simulation.changes)
     before = {alert[:3] for alert in status.attention}
@@ -73,7 +73,7 @@ def simulate_outage(
     reports = [
         _with_down_votes(one, outage.monitors) for one in reports if one.agent not in outage.agents
     ]
-    _advance(simulation, reports, OBSERVE_S)
+    _advance(simulation, reports, OUTAGE_DURATION_S)
     status = simulation.status
     return SimulatedOutage(
         began_wall,
@@ -94,7 +94,7 @@ def _advance(simulation: Simulation, reports: Sequence[Report], seconds: float) 
     while simulation.now.mono < end_time.mono:
         for report in reports:
             simulation.deliver(ReportArrived(with_arrival_time(report, simulation.now)))
-        simulation.run_until(min(simulation.now.later(REPEAT_S), end_time))
+        simulation.run_until(min(simulation.now.later(REPORT_INTERVAL_S), end_time))
 
 
 class _FailedSubjects(NamedTuple):

@@ -51,7 +51,7 @@ from dnslb.model.dns.records import (
     ZoneReading,
 )
 from dnslb.model.election.lease import FencingToken, Lease
-from dnslb.model.names import of_closest_zone
+from dnslb.model.names import lookup_by_zone
 from dnslb.model.operator_commands import Command
 from dnslb.model.state.decision_settings import ProviderSettings, Settings
 from dnslb.model.state.stored_state import OwnedRRset, RecordDecisions, StoredState
@@ -249,7 +249,7 @@ class Simulation:
 
         For a new name, guess the closest known zone or else its parent domain.
         """
-        zone = self._zones.get(name) or of_closest_zone(name, self._known_zones)
+        zone = self._zones.get(name) or lookup_by_zone(name, self._known_zones)
         return zone or name.partition(".")[2] or name
 
     def repeat_external_edit(self, revert: ChangeView) -> None:

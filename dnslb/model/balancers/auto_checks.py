@@ -28,9 +28,9 @@ NAMES_MAX = 10
 
 This keeps each agent at or below one page request per second and server.
 """
-UNKNOWN_HERE = frozenset({400, 421})
+BAD_HOST_CODES = frozenset({400, 421})
 """The status codes that servers return for an unknown Host header."""
-LIVING = (200, 299, 401, 420, 422, 499)
+UP_RANGES = (200, 299, 401, 420, 422, 499)
 """Status code ranges (low, high, ...) that count as healthy for a name without a regular page.
 
 This value also indicates that ``expect`` was not configured.
@@ -69,7 +69,7 @@ class DetectionResult(NamedTuple):
     protocol: Protocol
     host: str
     status: int = 0
-    leads_to: str = ""
+    redirect: str = ""
     """The scheme and authority of a redirect to another host, if any."""
     problem: Reason | None = None
     """Why there was no usable response; None if there was one."""
@@ -82,11 +82,11 @@ class DetectionResult(NamedTuple):
     def is_working(self) -> bool:
         """Whether a client would consider this response to come from a working server."""
         if 300 <= self.status < 400:
-            return bool(self.leads_to)
-        return 200 <= self.status < 500 and self.status not in UNKNOWN_HERE
+            return bool(self.redirect)
+        return 200 <= self.status < 500 and self.status not in BAD_HOST_CODES
 
     @property
-    def shows_page(self) -> bool:
+    def serves_page(self) -> bool:
         return _is_in_ranges(PAGE, self.status)
 
     @property
@@ -104,9 +104,9 @@ class DetectionResult(NamedTuple):
         text = f"{self.protocol} {self.status}"
         if self.cause is not None:
             return f"{text} ({CAUSE_TEXTS[self.cause]})"
-        if self.status in UNKNOWN_HERE:
+        if self.status in BAD_HOST_CODES:
             return f"{text} (the server may not be configured for this host name)"
-        return f"{text} (redirect to {self.leads_to})" if self.leads_to else text
+        return f"{text} (redirect to {self.redirect})" if self.redirect else text
 
 
 class AutoCheck(NamedTuple):
@@ -144,7 +144,7 @@ def template_endpoint(name: str, address: str, path: str = "/", **options: Any) 
     ``options`` holds the explicitly configured `Monitor` fields.
     """
     host = f"www{name[1:]}" if name.startswith("*.") else name
-    defaults = {"interval_s": PAGE_S, "timeout_s": PAGE_S, "expect": LIVING, "host_header": host}
+    defaults = {"interval_s": PAGE_S, "timeout_s": PAGE_S, "expect": UP_RANGES, "host_header": host}
     return Endpoint(Monitor("https", address, 443, path, **{**defaults, **options}), address)
 
 
@@ -182,7 +182,7 @@ def _page_monitor(
         monitor,
         protocol=protocol,
         port=HTTP_PORTS[protocol],
-        expect=expect if monitor.expect == LIVING else monitor.expect,
+        expect=expect if monitor.expect == UP_RANGES else monitor.expect,
         http=options,
     )
 
@@ -232,7 +232,7 @@ def client_url(monitor: Monitor) -> str:
 
 def is_page_check(monitor: Monitor) -> bool:
     """Return whether ``monitor`` is an auto-detected HTTP check, not an explicit URL."""
-    return monitor.expect[-len(PAGE) :] in (PAGE, LIVING) or is_options_check(monitor)
+    return monitor.expect[-len(PAGE) :] in (PAGE, UP_RANGES) or is_options_check(monitor)
 
 
 def detection_result(endpoint: Endpoint, failure: Reason | None) -> DetectionResult:
@@ -244,7 +244,7 @@ def detection_result(endpoint: Endpoint, failure: Reason | None) -> DetectionRes
     if failure is None:
         return result._replace(status=200)
     options = endpoint.monitor.http
-    looks_for_site = options is not None and options.expression == HAS_SITE
+    looks_for_site = options is not None and options.body_regex == HAS_SITE
     # Agents of 0.2.0 report a default page as an ordinary "no-match" failure.
     if failure.kind == "default-page" or (looks_for_site and failure.kind == "no-match"):
         return result._replace(status=NOT_FOUND, problem=NO_SITE)
@@ -252,7 +252,7 @@ def detection_result(endpoint: Endpoint, failure: Reason | None) -> DetectionRes
     # configured path.
     if not failure.status or endpoint.monitor.path != "/":
         return result._replace(problem=failure, cause=failure.cause)
-    return result._replace(status=failure.status, leads_to=failure.leads_to, cause=failure.cause)
+    return result._replace(status=failure.status, redirect=failure.leads_to, cause=failure.cause)
 
 
 def majority_result(results: Sequence[DetectionResult], quorum: int) -> DetectionResult | None:
@@ -282,8 +282,8 @@ def detect_check(results: Sequence[DetectionResult]) -> AutoCheck | None:
     if not healthy[best]:
         ports = [HTTP_PORTS[one.protocol] for one in results if one.is_unverifiable_response]
         return AutoCheck("tcp", max(ports)) if ports else None
-    statuses = [r.status for r in healthy[best] if not (r.shows_page or r.leads_to)]
-    redirect_target = next((result.leads_to for result in healthy[best] if result.leads_to), "")
+    statuses = [r.status for r in healthy[best] if not (r.serves_page or r.redirect)]
+    redirect_target = next((result.redirect for result in healthy[best] if result.redirect), "")
     return AutoCheck(best, HTTP_PORTS[best], max(statuses, default=200), redirect_target)
 
 
@@ -294,7 +294,7 @@ def healthy_results(protocol: Protocol, seen: Iterable[DetectionResult]) -> list
     The rest usually have no site configured for the name.
     """
     successes = [result for result in seen if result.protocol == protocol and result.is_working]
-    page_results = [result for result in successes if result.shows_page or result.leads_to]
+    page_results = [result for result in successes if result.serves_page or result.redirect]
     return page_results if 2 * len(page_results) >= len(successes) else successes
 
 
@@ -312,7 +312,7 @@ def endpoints_of(
         # The stored status and redirect may have been detected for "/", not for the configured
         # path. Keep only the detected protocol and port.
         check = AutoCheck(check.protocol, check.port)
-    expect: tuple[int, ...] = PAGE if check.status == 200 else LIVING
+    expect: tuple[int, ...] = PAGE if check.status == 200 else UP_RANGES
     if check.leads_to:
         expect = (*_REDIRECT_RANGE, *expect)
     # Detection stores the status NOT_FOUND for servers that only ever showed a web server's default
@@ -336,11 +336,11 @@ def checks_before_detection(servers: Sequence[Endpoint], options_path: str = "")
     if not servers:
         return _NO_AUTO_CHECKS
     unseen = frozenset(server.address for server in servers)
-    ports = _ports(servers, _WEB_PROTOCOLS)
+    ports = _tcp_checks(servers, _WEB_PROTOCOLS)
     return AutoCheckSet(tuple(servers), detection_checks(servers), ports, unseen, options_path)
 
 
-def _ports(servers: Iterable[Endpoint], protocols: Iterable[Protocol]) -> tuple[Endpoint, ...]:
+def _tcp_checks(servers: Iterable[Endpoint], protocols: Iterable[Protocol]) -> tuple[Endpoint, ...]:
     return tuple(_port_endpoint(server, HTTP_PORTS[p]) for p in protocols for server in servers)
 
 
@@ -416,7 +416,7 @@ def _expand(
             ),
             (
                 *(check for check in check_set.checks if check.monitor.protocol in stronger),
-                *_ports(servers, stronger),
+                *_tcp_checks(servers, stronger),
             ),
             check_set.unseen.difference(known.lived),
             options_path,

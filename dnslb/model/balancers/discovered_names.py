@@ -19,7 +19,7 @@ from dnslb.model.balancers.merge_discovered_endpoints import (
 )
 from dnslb.model.checks.monitor import HTTP_PROTOCOLS
 from dnslb.model.fingerprint import digest_of, record
-from dnslb.model.names import of_closest_zone, plain_name
+from dnslb.model.names import lookup_by_zone, plain_name
 
 DECLARED = "discover://"
 """The prefix of the pseudo discovery source under which a name's declarations are stored.
@@ -84,7 +84,7 @@ def template_name(key: str) -> str:
 
 def table_of(name: str, tables: Iterable[NameTable]) -> NameTable | None:
     """Return the table with the longest domain that ``name`` is below, if there is one."""
-    return of_closest_zone(plain_name(name).partition(".")[2], {t.domain: t for t in tables})
+    return lookup_by_zone(plain_name(name).partition(".")[2], {t.domain: t for t in tables})
 
 
 def describe_origin(label: str, source: str) -> str:
@@ -144,7 +144,7 @@ def discovered_loadbalancers(
     before = dict(cache)
     cache.clear()
     for name, rows in sorted(stored_names(found)):
-        lbs = of_closest_zone(name.partition(".")[2], templates)
+        lbs = lookup_by_zone(name.partition(".")[2], templates)
         if lbs is None or name in configured_names:
             continue
         if (entry := before.get(name)) is None or (entry.templates, entry.targets) != (lbs, rows):

@@ -42,7 +42,7 @@ TCP_PORTS = {
 _URL = re.compile(r"(\w+)://(\[[^\]]*\]|[^/:@\[\]]+)(:\d+)?(/.*)?")
 
 
-def read_address(text: str) -> str:
+def parse_address(text: str) -> str:
     """Return the canonical form of an IP address, ignoring surrounding whitespace or brackets.
 
     Raises `InvalidValue`.
@@ -51,7 +51,7 @@ def read_address(text: str) -> str:
     return to_address(text[1:-1] if text[:1] + text[-1:] == "[]" else text)
 
 
-def read_url(text: str) -> str:
+def normalize_url(text: str) -> str:
     """Normalize an endpoint URL: resolve scheme aliases and add the default port.
 
     Raises `InvalidValue` if the port is missing and the protocol has no default. All other
@@ -85,36 +85,36 @@ def normalize_selector(text: str) -> str:
     stripped of whitespace.
     """
     text = text.strip()
-    for parse in (_read_site, read_address, _read_id, _read_label, _read_host_port, to_target):
+    for parse in (_parse_site, parse_address, _parse_id, _parse_label, _parse_host_port, to_target):
         with contextlib.suppress(InvalidValue):
             return parse(text)
     return text
 
 
-def _read_site(text: str) -> str:
+def _parse_site(text: str) -> str:
     if (site := site_in(text)) is None:
         raise InvalidValue("not a site selector")
     return to_subject(site)
 
 
-def _read_id(text: str) -> str:
+def _parse_id(text: str) -> str:
     label, _, address = text.rpartition("=")
-    return Endpoint(_read_monitor(read_url(label)), _read_host(address)).id
+    return Endpoint(_parse_monitor(normalize_url(label)), _parse_host(address)).id
 
 
-def _read_label(text: str) -> str:
-    return _read_monitor(read_url(text)).url
+def _parse_label(text: str) -> str:
+    return _parse_monitor(normalize_url(text)).url
 
 
-def _read_host_port(text: str) -> str:
-    return _read_monitor(f"tcp://{text}").host_port
+def _parse_host_port(text: str) -> str:
+    return _parse_monitor(f"tcp://{text}").host_port
 
 
-def _read_host(text: str) -> str:
-    return address_of(text, CNAME) or read_address(text)
+def _parse_host(text: str) -> str:
+    return address_of(text, CNAME) or parse_address(text)
 
 
-def _read_monitor(url: str) -> Monitor:
+def _parse_monitor(url: str) -> Monitor:
     """Parse a URL whose host is an address, or a CNAME target with or without its final dot."""
     if (match := _URL.fullmatch(url)) and (target := address_of(match[2], CNAME)):
         url = url[: match.start(2)] + target + url[match.end(2) :]

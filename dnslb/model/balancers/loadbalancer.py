@@ -132,7 +132,7 @@ class Endpoint:
     def names(self) -> tuple[str, ...]:
         """All strings that select this endpoint in an operator command."""
         monitor = self.monitor
-        monitor_selectors = monitor.url, monitor.plain_url, monitor.host_port, monitor.host
+        monitor_selectors = monitor.url, monitor.go_agent_url, monitor.host_port, monitor.host
         site = (to_subject(self.site),) if self.site else ()
         return (self.id, self.address, *monitor_selectors, *site)
 
@@ -376,7 +376,7 @@ class LoadBalancer:
         return tuple(dict.fromkeys(endpoint.address for endpoint in self.endpoints))
 
     @property
-    def as_written(self) -> tuple[Endpoint, ...]:
+    def written_endpoints(self) -> tuple[Endpoint, ...]:
         """The endpoints as the operator wrote them.
 
         An endpoint given as a bare address appears once, instead of once for each of its
@@ -391,7 +391,7 @@ class LoadBalancer:
     def checks_by_address(self) -> dict[str, tuple[str, ...]]:
         """The endpoint ids of each address; the address stands for an auto-detected check."""
         bare_servers, checks = frozenset(self.visits.servers), dict[str, tuple[str, ...]]()
-        for endpoint in self.as_written:
+        for endpoint in self.written_endpoints:
             check = endpoint.address if endpoint in bare_servers else endpoint.id
             checks[endpoint.address] = (*checks.get(endpoint.address, ()), check)
         return checks
@@ -399,7 +399,7 @@ class LoadBalancer:
     @cached_property
     def display_names(self) -> dict[str, str]:
         """The name in messages of each endpoint, by its id."""
-        counts = Counter(endpoint.address for endpoint in self.as_written)
+        counts = Counter(endpoint.address for endpoint in self.written_endpoints)
         return {
             one.id: endpoint_name(one.address, one.label if counts[one.address] > 1 else "")
             for one in self.endpoints

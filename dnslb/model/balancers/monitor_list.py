@@ -34,7 +34,7 @@ class _NamesByAddress:
             for address in self.addresses.intersection(lb.addresses):
                 self._names.setdefault(address, {})[plain_name(lb.name)] = None
 
-    def of(self, name: str, address: str) -> dict[str, None]:
+    def names_at(self, name: str, address: str) -> dict[str, None]:
         names = self._names.get(address, {})
         if len(names) <= NEIGHBOURS_MAX:
             return names
@@ -87,7 +87,7 @@ class MonitorList:
                 _add_own_names(names[one.monitor], lb, one)
             for one in (*lb.endpoints, *lb.visits.checks, *lb.visits.asked, *lb.removed):
                 if one.address in neighbours.addresses and one.monitor.protocol in HTTP_PROTOCOLS:
-                    names[one.monitor].update(neighbours.of(plain_name(lb.name), one.address))
+                    names[one.monitor].update(neighbours.names_at(plain_name(lb.name), one.address))
         for anchor in anchors:
             names.setdefault(anchor, {})
         # Each monitor that belongs to no endpoint gets one slot, after those of the endpoints.

@@ -75,23 +75,23 @@ class _Offer(NamedTuple):
 class _Claims:
     """The declarations that compete for one name."""
 
-    before: Declarations
+    stored: Declarations
     """Its stored declarations."""
-    unread: Declarations
+    from_unread_sources: Declarations
     """Those of them whose source has not been read."""
     offers: list[_Offer]
     """The oldest first."""
     is_complete: bool
     """Whether every source has been read."""
 
-    def of_owner(self) -> Declarations:
+    def owner_claims(self) -> Declarations:
         """Return the declarations of the namespace that keeps or gets the name."""
-        current = (*self.unread, *(offer.declaration for offer in self.offers))
+        current = (*self.from_unread_sources, *(offer.declaration for offer in self.offers))
         namespaces = [entry.namespace for entry in current if entry.namespace]
-        owner = _namespace(self.before)
+        owner = _namespace(self.stored)
         if not self.is_complete and (owner not in namespaces if owner else not current):
             # It may have moved to a source that cannot be read.
-            current = (*(entry for entry in self.before if entry.namespace == owner), *current)
+            current = (*(entry for entry in self.stored if entry.namespace == owner), *current)
         elif owner not in namespaces:
             owner = namespaces[0] if namespaces else ""
         return tuple(sorted({d for d in current if _is_of(d, owner)}, key=lambda d: d[:4]))
@@ -101,12 +101,12 @@ class _Claims:
 
         A namespace that cannot get the name stops competing, so that it blocks nobody else.
         """
-        if (namespace := _namespace(proposal)) in ("", _namespace(self.before)):
-            additions = set(proposal) - set(self.before)
-            return [offer for offer in self.offers if offer.declaration in additions], self.before
+        if (namespace := _namespace(proposal)) in ("", _namespace(self.stored)):
+            additions = set(proposal) - set(self.stored)
+            return [offer for offer in self.offers if offer.declaration in additions], self.stored
         refused = [offer for offer in self.offers if offer.declaration.namespace == namespace]
         self.offers = [offer for offer in self.offers if offer.declaration.namespace != namespace]
-        return refused, self.of_owner()
+        return refused, self.owner_claims()
 
 
 def with_name_to_resolve(entry: ListedTarget) -> Target:
@@ -144,7 +144,7 @@ def admit(
             refusals += (_refusal(one, name, "that name is configured in [lb]") for one in group)
         else:
             claims[name] = _Claims(before, unread, group, is_complete)
-    wanted = {name: entries for name, claim in claims.items() if (entries := claim.of_owner())}
+    wanted = {name: entries for name, claim in claims.items() if (entries := claim.owner_claims())}
     names = _within_limits(table, stored_names, wanted, claims, reserve, refusals)
     return Admission(names, [*refusals, *_refuse_other_namespaces(names, claims)])
 

@@ -11,9 +11,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple, Protocol
 
-from dnslb.model.names import of_closest_zone, provider_in
+from dnslb.model.names import lookup_by_zone, provider_in
 
-PLACE_OF_ALL = ""
+ALL_ZONES_KEY = ""
 """The key in `Checkpoint.places` that covers all zones without an entry of their own."""
 
 
@@ -57,10 +57,10 @@ def naming_for(
     written_zones = (zone for zone in locations if not provider_in(zone))
     naming: dict[str, ZoneHolder] = {}
     for zone in sorted({*providers, *before, *written_zones}, key=lambda zone: (len(zone), zone)):
-        location = locations.get(zone) or locations.get(PLACE_OF_ALL)
-        hosting_providers = of_closest_zone(zone, providers) or ()
-        holder = _holder(of_closest_zone(zone, before), hosting_providers, location)
-        if holder is not None and holder != of_closest_zone(zone, naming):
+        location = locations.get(zone) or locations.get(ALL_ZONES_KEY)
+        hosting_providers = lookup_by_zone(zone, providers) or ()
+        holder = _holder(lookup_by_zone(zone, before), hosting_providers, location)
+        if holder is not None and holder != lookup_by_zone(zone, naming):
             naming[zone] = holder
     return naming
 

@@ -29,7 +29,7 @@ def split_exec_url(url: str) -> tuple[str, int, str]:
     return match[1].removeprefix("[").removesuffix("]"), int(match[2] or 0), match[3]
 
 
-def arguments_of(command: str, host: str, port: int) -> tuple[str, ...]:
+def command_argv(command: str, host: str, port: int) -> tuple[str, ...]:
     """Split ``command`` into an argument vector and substitute ``{host}`` and ``{port}``.
 
     No shell is involved. Raises `InvalidValue`.

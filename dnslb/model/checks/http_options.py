@@ -88,7 +88,7 @@ class HttpOptions:
             raise InvalidValue(
                 "body cannot be used with method HEAD, because a HEAD response has no body to match"
             )
-        if (expression := self.expression) is not None:
+        if (expression := self.body_regex) is not None:
             if not expression:
                 raise InvalidValue(f"the regular expression after {REGEX_PREFIX} is empty")
             try:
@@ -115,7 +115,7 @@ class HttpOptions:
         return "" if self.body.startswith(REGEX_PREFIX) else self.body
 
     @property
-    def expression(self) -> str | None:
+    def body_regex(self) -> str | None:
         """The regular expression to search for in the response body; None if none is configured."""
         is_expression = self.body.startswith(REGEX_PREFIX)
         return self.body.removeprefix(REGEX_PREFIX) if is_expression else None

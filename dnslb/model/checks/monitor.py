@@ -10,7 +10,7 @@ from functools import cached_property, lru_cache
 from typing import Literal, get_args
 
 from dnslb.errors import InvalidValue, require_between
-from dnslb.model.checks.exec_check import EXEC, arguments_of, split_exec_url
+from dnslb.model.checks.exec_check import EXEC, command_argv, split_exec_url
 from dnslb.model.checks.http_options import ClientCertificate, HttpOptions, SourcedValue
 from dnslb.model.checks.service_protocols import ROLES, SERVICES, Role, Service
 from dnslb.model.cname import CnameCheck, is_target, to_target
@@ -144,7 +144,7 @@ class Monitor:
         require_between("rise", self.rise, 1, 100)
         require_between("fall", self.fall, 1, 100)
         if self.hold is None:
-            object.__setattr__(self, "hold", self.holds_by_default)
+            object.__setattr__(self, "hold", self.persistent_by_default)
         if self.http is not None:
             if self.protocol not in (*HTTP_PROTOCOLS, "tls"):
                 raise InvalidValue(f"{self.protocol} checks do not support HTTP options")
@@ -167,7 +167,7 @@ class Monitor:
         if to_host(self.host) != self.host:
             raise InvalidValue(f"{self.host!r} is not in canonical form")
         if self.protocol == EXEC:
-            arguments_of(self.path, self.host, self.port)
+            command_argv(self.path, self.host, self.port)
         if self.port and self.protocol == "ping":
             raise InvalidValue(f"ping checks have no port; remove :{self.port}")
         if self.port or self.protocol not in ("ping", EXEC):
@@ -309,7 +309,7 @@ class Monitor:
         return self.service or self.protocol
 
     @property
-    def limit_s(self) -> float:
+    def time_limit_s(self) -> float:
         """The time limit of a check whose connection the server has accepted."""
         return max(self.timeout_s, self.greeting_s)
 
@@ -323,7 +323,7 @@ class Monitor:
         return None if self.http is None else self.http.client_certificate
 
     @property
-    def holds_by_default(self) -> bool:
+    def persistent_by_default(self) -> bool:
         return self.protocol in HTTP_PROTOCOLS
 
     @property
@@ -335,7 +335,7 @@ class Monitor:
     @property
     def arguments(self) -> tuple[str, ...]:
         """The argument vector of an ``exec`` check, starting with the program."""
-        return arguments_of(self.path, self.host, self.port)
+        return command_argv(self.path, self.host, self.port)
 
     @cached_property
     def url(self) -> str:
@@ -347,7 +347,7 @@ class Monitor:
         """The monitor's id in the agent protocol: twelve hex digits of a hash of all fields."""
         base_fields = (self.url, self.interval_s, self.timeout_s, self.host_header, self.expect)
         # Hash newer fields only if they are set, so that ids match those of older releases.
-        hold_fields = () if self.hold == self.holds_by_default else (self.hold,)
+        hold_fields = () if self.hold == self.persistent_by_default else (self.hold,)
         http_fields = () if self.http is None else (self.http,)
         exit_codes = (self.dead_codes,) if self.dead_codes else ()
         script = (self.send, self.expect_text) if self.has_script else ()
@@ -374,7 +374,7 @@ class Monitor:
         )
 
     @property
-    def plain_url(self) -> str:
+    def go_agent_url(self) -> str:
         """The URL in the form that the Go healthagent expects: ``protocol://ipv4:port``."""
         return f"{self.protocol}://{self.host_port}"
 

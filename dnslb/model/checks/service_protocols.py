@@ -26,11 +26,11 @@ _BY_SCHEME: Mapping[str, Service] = {
 }
 
 
-def service_named(scheme: str) -> Service | None:
+def service_for_scheme(scheme: str) -> Service | None:
     """Return the service for a URL scheme, or None if dnslb does not speak its protocol."""
     return _BY_SCHEME.get(scheme.lower())
 
 
 def service_of_url(url: str) -> Service | None:
     """Return the service that an endpoint URL names, as the operator wrote it."""
-    return service_named(url.strip().partition("://")[0])
+    return service_for_scheme(url.strip().partition("://")[0])

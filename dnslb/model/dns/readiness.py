@@ -39,7 +39,7 @@ class Caveat:
     """Whether there is evidence that this untested precondition of failover is not met."""
 
 
-class ConditionResult(NamedTuple):
+class ConditionalWriteResult(NamedTuple):
     """The result of testing a DNS service's support for conditional writes.
 
     A conditional write depends on a record, such as the ownership marker.

@@ -196,7 +196,7 @@ class Plan:
     def keys(self) -> frozenset[RRsetKey]:
         return frozenset(change.key for change in self.changes)
 
-    def part(self, keys: Collection[RRsetKey]) -> Plan:
+    def subset(self, keys: Collection[RRsetKey]) -> Plan:
         """Return the plan with only the changes of ``keys``. It keeps the whole plan's id."""
         subplan = replace(self, changes=tuple(one for one in self.changes if one.key in keys))
         vars(subplan)["id"] = self.id
@@ -276,7 +276,7 @@ class PartlyWritten(OutcomeUnknown):
 
     def __init__(self, unwritten: Mapping[RRsetKey, ProviderError | None]) -> None:
         super().__init__(next(filter(None, unwritten.values()), "a failover went first"))
-        self.unwritten = unwritten
+        self.rrset_errors = unwritten
         """For each of those RRsets, the error of its own call; None if it was not sent."""
         self.receipt: WriteReceipt | None = None
         """The receipt for the other RRsets, if there are any."""
@@ -350,7 +350,7 @@ class WriteOutcome:
             return [self]
         remaining_keys = self.plan.keys.difference(*(keys for _, keys in self.exceptions))
         groups = ((self.result, remaining_keys), *self.exceptions)
-        return [WriteOutcome(self.plan.part(set(keys)), one, self.took_s) for one, keys in groups]
+        return [WriteOutcome(self.plan.subset(set(keys)), one, self.took_s) for one, keys in groups]
 
 
 @dataclass(frozen=True, slots=True)
@@ -502,7 +502,7 @@ class VerificationReport:
     """
 
 
-PAUSE_S_MAX = 1.0
+WRITE_PAUSE_S_MAX = 1.0
 """The longest pause between two writes to one zone, unless `--zone-sync-interval-upload` is set."""
 
 
@@ -535,7 +535,7 @@ class Capabilities:
     verifiable: bool = False
     """Whether changes can be verified by querying the authoritative name servers."""
     pause_s: float = 1.0
-    """The minimum time between two writes to one zone; grows to `PAUSE_S_MAX` while changes
+    """The minimum time between two writes to one zone; grows to `WRITE_PAUSE_S_MAX` while changes
     continue.
     """
     refused_s_max: float | None = None

@@ -17,7 +17,7 @@ REPLY_S_MAX = 1.5
 
 The results of slower probes are included in a later reply.
 """
-ROUND_S = 2.5
+PROBE_TIMEOUT_S = 2.5
 """How long the leader waits for its own probes of the DNS providers and for the other members'
 results.
 """

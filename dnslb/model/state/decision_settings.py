@@ -24,7 +24,7 @@ from dnslb.model.balancers.provider_suffix_rules import Naming, naming_for
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.dns.records import Capabilities
 from dnslb.model.fingerprint import record
-from dnslb.model.names import of_closest_zone, plain_name, provider_in, qualify_name
+from dnslb.model.names import lookup_by_zone, plain_name, provider_in, qualify_name
 
 # Import these only for type checking, so that `dnslb check` does not load msgspec.
 if TYPE_CHECKING:
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 DriftPolicy = Literal["restore", "report", "hold"]
 DRIFT_POLICIES: tuple[DriftPolicy, ...] = ("restore", "report", "hold")
 AGENTS_MAX = 99
-WITHDRAWN_CHECK_S = 20.0
+WITHDRAWN_CHECK_INTERVAL_S = 20.0
 """How often to confirm that an address which is down has not been put back into DNS."""
 
 
@@ -156,11 +156,11 @@ class Settings:
         )
         if self.name_tables:
             cache = self._name_cache
-            lbs += discovered_loadbalancers(self.name_tables, targets, self.plain_names, cache)
+            lbs += discovered_loadbalancers(self.name_tables, targets, self.dns_names, cache)
         return self if lbs is self.loadbalancers else replace(self, loadbalancers=lbs)
 
     @cached_property
-    def plain_names(self) -> frozenset[str]:
+    def dns_names(self) -> frozenset[str]:
         """The names of the load balancers as they appear in DNS."""
         return frozenset(plain_name(lb.name) for lb in self.loadbalancers)
 
@@ -273,12 +273,12 @@ class Settings:
         return providers
 
     @cached_property
-    def _holders(self) -> dict[str, ProviderSettings]:
+    def _zone_holders(self) -> dict[str, ProviderSettings]:
         """A map from each zone to the provider whose names have no ``@provider`` suffix."""
         holders = {}
         for zone in {*self._providers_by_zone, *self.naming}:
-            providers = of_closest_zone(zone, self._providers_by_zone) or []
-            if (holder := of_closest_zone(zone, self.naming)) is not None:
+            providers = lookup_by_zone(zone, self._providers_by_zone) or []
+            if (holder := lookup_by_zone(zone, self.naming)) is not None:
                 providers = [provider for provider in providers if provider.name == holder.provider]
             holders[zone] = providers[0] if len(providers) == 1 else NO_PROVIDER
         return holders
@@ -293,10 +293,10 @@ class Settings:
         if not self.are_zones_partitioned and "@" not in name:
             return self.providers[0]
         base_name = plain_name(name)
-        holder = of_closest_zone(base_name, self._holders) or NO_PROVIDER
+        holder = lookup_by_zone(base_name, self._zone_holders) or NO_PROVIDER
         if not (suffix := provider_in(name)):
             return holder
-        providers = of_closest_zone(base_name, self._providers_by_zone) or ()
+        providers = lookup_by_zone(base_name, self._providers_by_zone) or ()
         return next((p for p in providers if p.name == suffix != holder.name), NO_PROVIDER)
 
     def display_name(self, lb: str, subject: str) -> str:
@@ -312,7 +312,7 @@ class Settings:
 
     def has_several_providers(self, zone: str) -> bool:
         """Return whether more than one provider hosts ``zone``."""
-        return len(of_closest_zone(plain_name(zone), self._providers_by_zone) or ()) > 1
+        return len(lookup_by_zone(plain_name(zone), self._providers_by_zone) or ()) > 1
 
     @cached_property
     def are_zones_partitioned(self) -> bool:

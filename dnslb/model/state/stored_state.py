@@ -19,7 +19,7 @@ from dnslb.model.dns.records import OldTtl, RecordAttributes, RRsetKey
 from dnslb.model.operator_commands import OperatorChange, OperatorState
 from dnslb.model.state.notified_incidents import Incident
 
-EARLIER_MAX = 4
+UNCONFIRMED_MAX = 4
 """The maximum number of earlier unconfirmed writes that are remembered per RRset."""
 Member = tuple[str, str]
 """A published address: (load balancer, address)."""

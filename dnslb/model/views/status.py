@@ -50,7 +50,7 @@ ChangeState = Literal["pending", "held", "applying", "applied", "published", "fa
 class AlertFacts(NamedTuple):
     """The machine-readable details of an alert, beyond its kind and subject."""
 
-    held: tuple[str, ...] = ()
+    held_ids: tuple[str, ...] = ()
     """The held change ids that the alert's advice passes to ``dnslbctl approve``."""
     name: str = ""
     """The load balancer that the alert's advice refers to, if that differs from the alert's
@@ -71,7 +71,7 @@ class AlertFacts(NamedTuple):
     """
     shown_subject: str = ""
     """What a label should name instead of the subject: a held change's name, or an outage's."""
-    omitted: int = 0
+    omitted_count: int = 0
     """For the subject `MORE`, the number of alerts that it stands for."""
     causes: tuple[tuple[str, str], ...] = ()
     """The kind and subject of each alert that would explain this one; "" matches any subject."""
@@ -283,7 +283,7 @@ class LoadBalancerView:
     """Which cordoned Kubernetes nodes stay in DNS, and why; "" if none does."""
     last_resorts: tuple[str, ...] = ()
     """The drained addresses that are selected because no other address is healthy."""
-    returned: tuple[Override, ...] = ()
+    stale_overrides: tuple[Override, ...] = ()
     """The overrides in effect whose address may now belong to another server."""
     is_new: bool = False
     """Whether health is unknown only because new addresses await their first checks or up-after."""
@@ -298,7 +298,7 @@ class LoadBalancerView:
     """The addresses that are no longer listed, and were recently withdrawn or down."""
 
     @property
-    def watched(self) -> set[str]:
+    def watched_ips(self) -> set[str]:
         """The addresses to look for in DNS, in case another tool puts them back."""
         return self.withdrawn_as_down.union(self.recently_removed)
 
@@ -381,9 +381,9 @@ class ZoneView:
     """Whether the reachable name servers have confirmed all current records."""
     confirmed_wall: float = 0.0
     """When the name servers last confirmed a record that predates this instance's lease."""
-    vanished: Mapping[tuple[str, str], float] = field(default_factory=dict)
+    vanished_until: Mapping[tuple[str, str], float] = field(default_factory=dict)
     """See `ZoneState.vanished_until`."""
-    answered: Mapping[RRsetKey, tuple[str, ...]] = field(default_factory=dict)
+    served_ips: Mapping[RRsetKey, tuple[str, ...]] = field(default_factory=dict)
     """For RRsets where a name server returns other records, the addresses that clients receive."""
     silent: bool = False
     """Whether no name server gives a usable response."""

@@ -40,7 +40,7 @@ class AvailabilityStats:
     down_s: float = 0.0
     unknown_s: float = 0.0
     outages: int = 0
-    longest_s: float = 0.0
+    longest_outage_s: float = 0.0
     """The downtime of the longest outage."""
     withdrawals_s: list[float] = field(default_factory=list)
     """For each outage, the seconds from its start until the provider accepted the withdrawal."""
@@ -77,7 +77,7 @@ class AvailabilityStats:
             case "down":
                 self.down_s += elapsed_s
                 self._outage_s += elapsed_s
-                self.longest_s = max(self.longest_s, self._outage_s)
+                self.longest_outage_s = max(self.longest_outage_s, self._outage_s)
             case None:
                 pass
         if state == "up":

@@ -28,7 +28,7 @@ class Verdict(NamedTuple):
 
 UNKNOWN, UP, DOWN = 0, 1, 2
 VOTE_STATES: tuple[VerdictState, ...] = ("unknown", "up", "down")
-STALL_S = 0.1
+STALL_THRESHOLD_S = 0.1
 """The event loop counts as stalled if it is blocked for longer than this (`safety.md` 3.2)."""
 LONG_STALL_S = 2.0
 """If the event loop stalls for this long, the health reports received before the stall may be

@@ -138,10 +138,10 @@ class RecentVotes:
     def _to_levels(self, history: bytes) -> MinuteLevels:
         span = MINUTES + 1
         agents = {
-            name: "".join([_level(history[i : i + 1]) for i in range(start, start + MINUTES)])
+            name: "".join([_level_char(history[i : i + 1]) for i in range(start, start + MINUTES)])
             for start, name in zip(count(0, span), self.history)
         }
-        combined_levels = "".join([_level(history[i::span]) for i in range(span)])
+        combined_levels = "".join([_level_char(history[i::span]) for i in range(span)])
         levels = combined_levels.lstrip(UNKNOWN_LEVEL) or UNKNOWN_LEVEL
         run = self.minute + 2 - len(levels), levels.rstrip(levels[-1]) + levels[-1]
         return MinuteLevels(combined_levels[:MINUTES], agents, run)
@@ -154,7 +154,7 @@ def _merge_votes(votes: bytes, other_votes: bytes) -> bytes:
     return (int.from_bytes(votes) | int.from_bytes(other_votes)).to_bytes(len(votes))
 
 
-def _level(history: bytes) -> str:
+def _level_char(history: bytes) -> str:
     """Return the character that summarizes one minute of votes, from "0" (all down) to "9" (all
     up).
 

@@ -86,14 +86,14 @@ class MessageStream:
         await self._stream.send_all(b"".join([len(w).to_bytes(2, "big") + w for w in wires]))
 
     async def receive(self) -> bytes:
-        await self._fill(2)
+        await self._fill_buffer(2)
         size = int.from_bytes(self._buffer[:2], "big")
-        await self._fill(2 + size)
+        await self._fill_buffer(2 + size)
         message = bytes(self._buffer[2 : 2 + size])
         del self._buffer[: 2 + size]
         return message
 
-    async def _fill(self, size: int) -> None:
+    async def _fill_buffer(self, size: int) -> None:
         while len(self._buffer) < size:
             data = await self._stream.receive_some()
             if not data:

@@ -15,7 +15,7 @@ from dnslb.net.dns.cooperative_parsing import wait_turn
 
 TTL_S_MIN, TTL_S_MAX = 5.0, 300.0
 RETRY_S = 5.0
-MISSED_MIN = 3
+MISSES_TO_REMOVE = 3
 """A record must be missing from at least this many responses to count as removed."""
 CHANCE_THRESHOLD = 1e-6
 """A record counts as removed when the probability that it is missing by chance falls below this."""
@@ -107,7 +107,7 @@ class RecordTracker(Generic[T]):
     to someone else.
 
     ``known_records`` holds the records that a previous process found. ``is_down`` returns whether a
-    record's health checks fail; such a record is removed after `MISSED_MIN` misses.
+    record's health checks fail; such a record is removed after `MISSES_TO_REMOVE` misses.
     """
 
     def __init__(
@@ -157,7 +157,7 @@ class RecordTracker(Generic[T]):
                 stats.record_presence(record in records)
         baseline = _omission_probability(self._presence.values())
         for record, stats in self._presence.items():
-            if stats.miss_streak >= MISSED_MIN and not stats.is_removed:
+            if stats.miss_streak >= MISSES_TO_REMOVE and not stats.is_removed:
                 chance = max(baseline, _omission_probability([stats])) ** stats.miss_streak
                 stats.is_removed = chance < CHANCE_THRESHOLD or self._is_down(record)
         absentees = [s for s in self._presence.values() if s.miss_streak and not s.is_removed]

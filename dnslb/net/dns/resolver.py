@@ -34,9 +34,9 @@ from dnslb.net.dns.wire import (
 T = TypeVar("T")
 _Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 _TCP, _EDNS, _PLAIN_UDP = "tcp", "edns", "plain"
-ALIASES_MAX = 16
+CNAME_CHAIN_MAX = 16
 """Maximum length of a CNAME chain."""
-PAUSE_S, PAUSE_S_MAX = 0.1, 2.0
+RETRY_DELAY_S, RETRY_DELAY_S_MAX = 0.1, 2.0
 """Initial and maximum delay between rounds of queries to unresponsive servers.
 
 It doubles each round.
@@ -114,7 +114,7 @@ class SystemResolver:
         Raises `LookupFailed`.
         """
         conf, chain = self._explicit_conf or read_resolv_conf(), [name.removesuffix(".")]
-        while len(chain) <= ALIASES_MAX and chain[-1] not in chain[:-1]:
+        while len(chain) <= CNAME_CHAIN_MAX and chain[-1] not in chain[:-1]:
             if (result := await self._query(conf, chain[-1], "CNAME", (_EDNS,))) is None:
                 break
             chain.append(decode_name(result.rdatas[0]).lower())
@@ -142,7 +142,7 @@ class SystemResolver:
                 nursery.start_soon(query_type, rtype)
         if errors and not rdatas:
             raise errors[min(errors)]
-        if not (records := tuple(sorted(await _to_texts(rdatas)))):
+        if not (records := tuple(sorted(await _format_addresses(rdatas)))):
             return LookupResult(())
         chain = tuple(map(decode_name, dict.fromkeys(aliases)))
         return LookupResult(records, min(ttls), "".join(errors), chain)
@@ -239,7 +239,7 @@ class SystemResolver:
         servers = random.sample(conf.servers, len(conf.servers)) if conf.rotate else [*conf.servers]
         rounds = max(conf.attempts - 1, 1) if transport == _PLAIN_UDP else 1
         by_tcp = conf.uses_tcp or transport == _TCP
-        pause_s, reason = PAUSE_S, ""
+        pause_s, reason = RETRY_DELAY_S, ""
         with trio.move_on_after(conf.timeout_s * len(servers) * rounds):
             while servers:
                 for server in tuple(servers):
@@ -263,7 +263,7 @@ class SystemResolver:
                             servers.remove(server)
                 if servers:
                     await trio.sleep(pause_s)
-                    pause_s = min(2 * pause_s, PAUSE_S_MAX)
+                    pause_s = min(2 * pause_s, RETRY_DELAY_S_MAX)
             raise LookupFailed(reason)
         raise _LookupTimeout(f"timeout waiting for {', '.join(conf.servers)}")
 
@@ -298,10 +298,10 @@ def _follow_cnames(response: DnsResponse, name: str, rtype: str) -> _ResolvedRec
     if response.rcode != dns.rcode.NOERROR:
         raise _UnusableResponse(dns.rcode.to_text(response.rcode))
     owner, ttls, aliases = encode_name(name.lower()), list[int](), list[bytes]()
-    for _ in range(ALIASES_MAX):
-        if (rrset := response.find_at(owner, RTYPES[rtype])) is not None:
+    for _ in range(CNAME_CHAIN_MAX):
+        if (rrset := response.find_by_owner(owner, RTYPES[rtype])) is not None:
             return _ResolvedRecords(owner, min([*ttls, rrset.ttl]), rrset.rdatas, tuple(aliases))
-        if (alias := response.find_at(owner, CNAME)) is None:
+        if (alias := response.find_by_owner(owner, CNAME)) is None:
             return None
         ttls.append(alias.ttl)
         owner = alias.rdatas[0].lower()
@@ -309,7 +309,7 @@ def _follow_cnames(response: DnsResponse, name: str, rtype: str) -> _ResolvedRec
     raise _UnusableResponse("a CNAME loop")
 
 
-async def _to_texts(rdatas: list[bytes]) -> list[str]:
+async def _format_addresses(rdatas: list[bytes]) -> list[str]:
     """Format A and AAAA record data as addresses. Raises `LookupFailed` for an unroutable one."""
     texts: list[str] = []
     for start in range(0, len(rdatas), RECORDS_PER_SLICE):

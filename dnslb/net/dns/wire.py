@@ -27,7 +27,7 @@ Larger responses use TCP.
 """
 FUDGE_S = 300
 """The clock skew that TSIG allows between client and server."""
-UNSIGNED_MAX = 99
+UNSIGNED_MESSAGES_MAX = 99
 """Maximum number of consecutive unsigned messages in a signed transfer (RFC 8945 5.3.1)."""
 A, NS, CNAME, SOA, MX, TXT, AAAA, SRV, DNAME, DS, RRSIG = 1, 2, 5, 6, 15, 16, 28, 33, 39, 43, 46
 HTTPS = 65
@@ -35,13 +35,13 @@ RTYPES = {"A": A, "NS": NS, "CNAME": CNAME, "SOA": SOA, "MX": MX, "TXT": TXT, "A
 RTYPES |= {"SRV": SRV, "HTTPS": HTTPS, "AXFR": 252, "ANY": 255, "CAA": 257}
 _OPT, _TSIG = 41, 250
 IN, CHAOS, NONE, ANY = 1, 3, 254, 255
-RESPONSE, AUTHORITATIVE, TRUNCATED, _RECURSION = 0x8000, 0x0400, 0x0200, 0x0100
+RESPONSE, AUTHORITATIVE, TRUNCATED, _RECURSION_DESIRED = 0x8000, 0x0400, 0x0200, 0x0100
 _OPCODE, UPDATE = 0x7800, 5 << 11
 ANSWER, AUTHORITY = 1, 2
 
 HEADER = struct.Struct("!6H")
 RECORD = struct.Struct("!HHIH")
-QUESTION = struct.Struct("!HH")
+QUESTION_STRUCT = struct.Struct("!HH")
 _TTL_MAX = 0x7FFF_FFFF
 """The largest valid TTL. Larger values are treated as 0 (RFC 2181 8)."""
 _POINTERS_MAX = 127
@@ -49,7 +49,7 @@ _ADDRESS_BYTES = {A: 4, AAAA: 16}
 _RDATA_LAYOUTS = {NS: (0, 1, 0), CNAME: (0, 1, 0), DNAME: (0, 1, 0), MX: (2, 1, 0), SRV: (6, 1, 0)}
 _RDATA_LAYOUTS[SOA] = (0, 2, 20)
 """The layout of record types that contain names: leading bytes, number of names, trailing bytes."""
-_MAY_LACK_QUESTION = frozenset(
+_RCODES_WITHOUT_QUESTION = frozenset(
     {dns.rcode.FORMERR, dns.rcode.SERVFAIL, dns.rcode.NOTIMP, dns.rcode.REFUSED}
 )
 _LENGTH_BYTES = {size: bytes([size]) for size in range(1, 64)}
@@ -179,7 +179,7 @@ class DnsRequest:
     mac: bytes = b""
     """The request's TSIG MAC, which the response's signature covers."""
     signer: Signer | None = None
-    wall: float = 0.0
+    signed_wall: float = 0.0
     """The local Unix time at which the request was signed."""
 
     @property
@@ -214,15 +214,15 @@ def query(
     ``recursion`` sets the RD flag. ``edns`` allows larger UDP responses (RFC 6891), and ``dnssec``
     requests the zone's DNSSEC signatures (only with ``edns``).
     """
-    wire = encode_name(name) + QUESTION.pack(RTYPES[rtype], rclass)
-    flags = _RECURSION if recursion else 0
+    wire = encode_name(name) + QUESTION_STRUCT.pack(RTYPES[rtype], rclass)
+    flags = _RECURSION_DESIRED if recursion else 0
     if not edns:
         return HEADER.pack(message_id, flags, 1, 0, 0, 0) + wire
     option = b"\0" + RECORD.pack(_OPT, PAYLOAD_MAX, dnssec << 15, 0)
     return HEADER.pack(message_id, flags, 1, 0, 0, 1) + wire + option
 
 
-_TSIG_HEAD = b"\0\xff\0\0\0\0"
+_TSIG_CLASS_AND_TTL = b"\0\xff\0\0\0\0"
 """The TSIG record's class (ANY) and TTL (0), as they enter the MAC."""
 _NO_ERROR = b"\0\0\0\0"
 """The TSIG error and other-data length fields, both zero."""
@@ -239,7 +239,7 @@ def sign(wire: bytes, signer: Signer | None, wall: float) -> DnsRequest:
         return DnsRequest(wire)
     name, algorithm = signer.name, signer.algorithm
     time_fields = int(wall).to_bytes(6, "big") + FUDGE_S.to_bytes(2, "big")
-    signed_data = wire + name + _TSIG_HEAD + algorithm + time_fields + _NO_ERROR
+    signed_data = wire + name + _TSIG_CLASS_AND_TTL + algorithm + time_fields + _NO_ERROR
     mac = hmac.digest(signer.secret, signed_data, signer.digest)
     rdata = algorithm + time_fields + len(mac).to_bytes(2, "big") + mac + wire[:2] + _NO_ERROR
     count = int.from_bytes(wire[10:12], "big") + 1
@@ -282,7 +282,7 @@ class DnsMessageReader:
             self.rcode = self.flags & 15
             offset = HEADER.size
             for _ in range(self._question_count):
-                offset = name_end(wire, offset) + QUESTION.size
+                offset = name_end(wire, offset) + QUESTION_STRUCT.size
             self.end = offset
         except (IndexError, struct.error) as e:
             raise BadMessage("the response is malformed") from e
@@ -306,7 +306,7 @@ class DnsMessageReader:
                 is_match = self._question_count == 1 and is_same
                 self._rclass = int.from_bytes(echoed_bytes[-2:], "big")
             else:
-                is_match = is_transfer or self.rcode in _MAY_LACK_QUESTION
+                is_match = is_transfer or self.rcode in _RCODES_WITHOUT_QUESTION
         if not is_match:
             raise BadMessage("the response does not match the request")
 
@@ -399,7 +399,7 @@ class TsigVerifier:
     def __init__(self, request: DnsRequest) -> None:
         self._signer = request.signer
         self._mac = request.mac
-        self._wall = request.wall
+        self._signed_wall = request.signed_wall
         self._context: hmac.HMAC | None = None
         self._is_first = True
         self._unsigned_count = 0
@@ -417,7 +417,7 @@ class TsigVerifier:
         if tsig is None:
             self._add_unsigned(wire, signer, is_last=is_last)
             return None
-        algorithm, times, mac, original_id, error = _tsig_data(wire, tsig)
+        algorithm, times, mac, original_id, error = _split_tsig_data(wire, tsig)
         if tsig.owner != signer.name:
             raise BadMessage("the response is signed with an unknown key")
         if code := int.from_bytes(error[:2], "big"):
@@ -425,11 +425,11 @@ class TsigVerifier:
         count = int.from_bytes(wire[10:12], "big") - 1
         signed_data = original_id + wire[2:10] + count.to_bytes(2, "big") + wire[12 : tsig.start]
         if self._is_first:
-            signed_data += signer.name + _TSIG_HEAD + signer.algorithm + times + error
+            signed_data += signer.name + _TSIG_CLASS_AND_TTL + signer.algorithm + times + error
         else:
             signed_data += times
         if self._context is None:
-            expected = hmac.digest(signer.secret, _sized(self._mac) + signed_data, signer.digest)
+            expected = hmac.digest(signer.secret, _pack_mac(self._mac) + signed_data, signer.digest)
         else:
             self._context.update(signed_data)
             expected = self._context.digest()
@@ -437,7 +437,7 @@ class TsigVerifier:
             raise BadMessage("the response's TSIG signature fails to verify")
         signed_wall, fudge = int.from_bytes(times[:6], "big"), int.from_bytes(times[6:], "big")
         # Compare with the request's signing time: the local clock may have jumped since then.
-        if abs(signed_wall - self._wall) > fudge:
+        if abs(signed_wall - self._signed_wall) > fudge:
             raise BadMessage("the response's TSIG timestamp is outside the allowed clock skew")
         self._mac, self._context, self._is_first, self._unsigned_count = mac, None, False, 0
         return signed_wall
@@ -445,20 +445,20 @@ class TsigVerifier:
     def _add_unsigned(self, wire: bytes, signer: Signer, *, is_last: bool) -> None:
         """Accept an unsigned message of a zone transfer, which the next signature must cover."""
         self._unsigned_count += 1
-        if self._is_first or self._unsigned_count > UNSIGNED_MAX:
+        if self._is_first or self._unsigned_count > UNSIGNED_MESSAGES_MAX:
             raise NotSigned("the response is not signed")
         if is_last:
             raise NotSigned("the last message of the response is not signed")
         if self._context is None:
-            self._context = hmac.new(signer.secret, _sized(self._mac), signer.digest)
+            self._context = hmac.new(signer.secret, _pack_mac(self._mac), signer.digest)
         self._context.update(wire)
 
 
-def _sized(mac: bytes) -> bytes:
+def _pack_mac(mac: bytes) -> bytes:
     return len(mac).to_bytes(2, "big") + mac
 
 
-def _tsig_data(wire: bytes, tsig: Tsig) -> tuple[bytes, bytes, bytes, bytes, bytes]:
+def _split_tsig_data(wire: bytes, tsig: Tsig) -> tuple[bytes, bytes, bytes, bytes, bytes]:
     """Split TSIG data into algorithm, time and fudge, MAC, original id, and error with the rest."""
     try:
         algorithm, offset = decompress_name(wire, tsig.data_start, {})
@@ -494,9 +494,9 @@ class DnsResponse(NamedTuple):
 
     def find(self, name: str, rtype: int) -> ParsedRRset | None:
         """Return the answer section's RRset with this name and type, or None."""
-        return self.find_at(encode_name(name.lower()), rtype)
+        return self.find_by_owner(encode_name(name.lower()), rtype)
 
-    def find_at(self, owner: bytes, rtype: int) -> ParsedRRset | None:
+    def find_by_owner(self, owner: bytes, rtype: int) -> ParsedRRset | None:
         """Return an RRset like `find`, given its owner in lowercase wire format."""
         for rrset in self.answer:
             if rrset.rtype == rtype and rrset.owner == owner:

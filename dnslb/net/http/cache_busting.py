@@ -7,15 +7,15 @@ page at worst, and never votes a healthy server down.
 
 from __future__ import annotations
 
-PARAMETER = "dnslb-unique"
-_SUFFIXES = (f"?{PARAMETER}", f"&{PARAMETER}")
+QUERY_PARAM = "dnslb-unique"
+_QUERY_SUFFIXES = (f"?{QUERY_PARAM}", f"&{QUERY_PARAM}")
 
 
 def has_unique_query(path: str) -> bool:
     """Return whether ``path`` ends with the parameter that gets a new value in each request."""
-    return path.endswith(_SUFFIXES)
+    return path.endswith(_QUERY_SUFFIXES)
 
 
 def with_unique_query(path: str) -> str:
     """Return ``path`` with the parameter that gets a new value in each request."""
-    return path if has_unique_query(path) else f"{path}{'&' if '?' in path else '?'}{PARAMETER}"
+    return path if has_unique_query(path) else f"{path}{'&' if '?' in path else '?'}{QUERY_PARAM}"

@@ -26,7 +26,7 @@ from dnslb.net.tls import describe_early_disconnect, describe_handshake_error, i
 CLOSE_S_MAX = 1.0
 _HEADERS = {"User-Agent": f"dnslb/{__version__}", "Accept-Encoding": "identity"}
 # A long poll can be idle for a long time. TCP keepalive detects a dead server within 30 s.
-_KEEP_ALIVE = [
+_KEEPALIVE_OPTIONS = [
     (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
     (socket.IPPROTO_TCP, getattr(socket, "TCP_KEEPIDLE", 4), 10),
     (socket.IPPROTO_TCP, getattr(socket, "TCP_KEEPINTVL", 5), 5),
@@ -61,7 +61,7 @@ class HttpFailure(DnslbError):
         # Whether the server may have received all or part of the request.
         self.was_sent = was_sent
         # The part of the response that was received, if any.
-        self.partial = partial
+        self.response = partial
         # Whether the proxy refused the request or is misconfigured.
         self.by_proxy = by_proxy
 
@@ -139,7 +139,7 @@ class HttpClient:
                 method, url, headers=headers, content=content, extensions=extensions
             )
         except (httpx.InvalidURL, UnicodeError) as error:
-            raise HttpFailure(_one_line(error)) from error
+            raise HttpFailure(_error_summary(error)) from error
 
     async def send(
         self,
@@ -225,7 +225,7 @@ class HttpClient:
                 trust_env=False,
                 limits=self._limits,
                 proxy=proxy,
-                socket_options=_KEEP_ALIVE,
+                socket_options=_KEEPALIVE_OPTIONS,
             )
         except (httpx.InvalidURL, ValueError) as error:
             sentence = "the proxy URL in the environment is invalid"
@@ -394,9 +394,9 @@ def _describe_error(error: Exception, tls: bool, has_client_cert: bool) -> str:
     it.
     """
     if not isinstance(error, httpx.TransportError):
-        return _one_line(error)
+        return _error_summary(error)
     if isinstance(error, httpx.ProxyError):
-        return f"the proxy returned {_one_line(error)}"
+        return f"the proxy returned {_error_summary(error)}"
     for cause in _causes(error):
         if isinstance(cause, ssl.SSLError):
             if not is_hang_up(cause):
@@ -415,7 +415,7 @@ def _describe_error(error: Exception, tls: bool, has_client_cert: bool) -> str:
             return describe_early_disconnect()
         hint = "" if tls else "; it may expect https"
         return f"the server closed the connection before completing its response{hint}"
-    return _one_line(error)
+    return _error_summary(error)
 
 
 def _causes(error: BaseException) -> Iterator[BaseException]:
@@ -433,5 +433,5 @@ def _causes(error: BaseException) -> Iterator[BaseException]:
         queue.extend((cause.__cause__, cause.__context__))
 
 
-def _one_line(error: Exception) -> str:
+def _error_summary(error: Exception) -> str:
     return single_line(str(error)[:_MESSAGE_LENGTH_MAX]).rstrip(".") or type(error).__name__

@@ -10,7 +10,7 @@ from dnslb.net.clock import mono_s
 
 RESET_WAIT_S = 0.5
 """How long to wait for a TCP reset before a client counts as half-closed."""
-_POLL_S = 0.01
+_POLL_INTERVAL_S = 0.01
 _RESPONSE_START = b"H"
 _HANGUP_EVENTS = select.POLLHUP | select.POLLERR
 
@@ -43,7 +43,7 @@ class ClientPresence:
         while not self._events() & _HANGUP_EVENTS:
             if mono_s() >= self._reset_due_mono:
                 return False
-            await trio.sleep(_POLL_S)
+            await trio.sleep(_POLL_INTERVAL_S)
         return True
 
     @property

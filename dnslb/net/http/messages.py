@@ -14,7 +14,7 @@ import trio
 from dnslb.net.listeners import PeerIdentity
 
 TEXT = "text/plain; charset=utf-8"
-JSON = "application/json"
+JSON_MEDIA_TYPE = "application/json"
 EVENTS = "text/event-stream"
 
 # Matches a valid HTTP header name (a "token" in RFC 9110 5.6.2).
@@ -85,7 +85,7 @@ class Response:
 
     status: int = 200
     body: bytes | AsyncIterator[bytes] = b""
-    content_type: str = JSON
+    content_type: str = JSON_MEDIA_TYPE
     headers: tuple[tuple[str, str], ...] = ()
     heartbeat: bytes = b""
     heartbeat_s: float = 0.0

@@ -16,7 +16,7 @@ from dnslb.errors import ConfigError
 _UPPERCASE_VARIABLES = ("HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "NO_PROXY")
 PROXY_VARIABLES = (*_UPPERCASE_VARIABLES, *map(str.lower, _UPPERCASE_VARIABLES))
 _DEFAULT_PORTS = {"http": 80, "https": 443}
-_SCHEMES = ("http", "https", "socks5", "socks5h")
+_PROXY_SCHEMES = ("http", "https", "socks5", "socks5h")
 
 
 def proxy_for(url: str) -> str | None:
@@ -57,7 +57,7 @@ def _is_usable(proxy: str) -> bool:
         is_valid = bool((parts.hostname or "").encode("idna")) and parts.port != 0
     except ValueError:
         return False
-    return is_valid and parts.scheme in _SCHEMES and proxy.isprintable() and " " not in proxy
+    return is_valid and parts.scheme in _PROXY_SCHEMES and proxy.isprintable() and " " not in proxy
 
 
 def _is_direct(host: str, port: int, no_proxy: str) -> bool:

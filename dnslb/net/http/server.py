@@ -95,7 +95,7 @@ class HttpServer:
         deadline = mono_s() + self._service.limits.grace_s
         for clients in self._clients.values():
             for client in clients:
-                client.end_idle()
+                client.close_if_idle()
                 client.connection_scope.deadline = deadline
 
     async def serve_stream(
@@ -113,7 +113,7 @@ class HttpServer:
         except OSError:
             return await trio.aclose_forcefully(stream)  # The client has already disconnected.
         client = ClientState(service, initial_peer)
-        refusal = self._make_room(client)
+        refusal = self._evict_if_full(client)
         if refusal is not None:
             client.report_rejection(refusal, "connection limit reached, and no connection is idle")
             return await _reject_busy(stream)
@@ -143,7 +143,7 @@ class HttpServer:
             return True
         is_complete = False
         try:
-            with client.idling(self._service.limits.handshake_s) as idle_scope:
+            with client.mark_idle(self._service.limits.handshake_s) as idle_scope:
                 await stream.do_handshake()
                 client.peer = peer or read_peer(stream)
                 is_complete = True
@@ -161,25 +161,25 @@ class HttpServer:
     # ---------------------------------------------------------------------------- the places
 
     def _add_client(self, client: ClientState) -> None:
-        self._clients.setdefault(client.account, {})[client] = None
+        self._clients.setdefault(client.limit_key, {})[client] = None
         self._service.stats.open += 1
         self._service.stats.accepted_connections += 1
         if self._service.closing.is_set():
             client.connection_scope.deadline = mono_s() + self._service.limits.grace_s
 
     def _remove_client(self, client: ClientState) -> None:
-        del self._clients[client.account][client]
-        if not self._clients[client.account]:
-            del self._clients[client.account]
+        del self._clients[client.limit_key][client]
+        if not self._clients[client.limit_key]:
+            del self._clients[client.limit_key]
         self._service.stats.open -= 1
 
-    def _make_room(self, client: ClientState) -> RejectionReason | None:
+    def _evict_if_full(self, client: ClientState) -> RejectionReason | None:
         """Evict an idle connection if a limit is reached.
 
         Return the limit that applies if none is idle.
         """
         limits = self._service.limits
-        account_clients = self._clients.get(client.account, {})
+        account_clients = self._clients.get(client.limit_key, {})
         if len(account_clients) >= limits.connections_per_peer_max:
             return None if _evict_idle_client(account_clients) else RejectionReason.PEER_CONNECTIONS
         if self._service.stats.open >= limits.connections_max:
@@ -194,7 +194,7 @@ def _evict_idle_client(clients: dict[ClientState, None]) -> bool:
     if not idle_clients:
         return False
     longest_idle = min(idle_clients, key=lambda client: client.idle_since or 0.0)
-    longest_idle.end_idle()
+    longest_idle.close_if_idle()
     longest_idle.report_rejection(
         RejectionReason.EVICTED, "idle connection closed to make room for a new one"
     )

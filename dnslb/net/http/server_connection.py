@@ -148,17 +148,17 @@ class ClientState:
     def __init__(self, service: ServerState, peer: PeerIdentity) -> None:
         self.service = service
         self.peer = peer
-        self.account = peer.limit_key
+        self.limit_key = peer.limit_key
         self.connection_scope = trio.CancelScope()
         """The cancel scope of the whole connection. Shutdown gives it a deadline."""
         self.idle_since: float | None = None
         self._idle_scope: trio.CancelScope | None = None
 
     @contextlib.contextmanager
-    def idling(self, limit_s: float) -> Iterator[trio.CancelScope]:
+    def mark_idle(self, limit_s: float) -> Iterator[trio.CancelScope]:
         """Mark the connection as idle while the context is active, so that the server may close it.
 
-        The yielded scope is cancelled after ``limit_s`` seconds, or when `end_idle` is called.
+        The yielded scope is cancelled after ``limit_s`` seconds, or when `close_if_idle` is called.
         """
         now = mono_s()
         with trio.CancelScope(deadline=now + limit_s) as scope:
@@ -170,7 +170,7 @@ class ClientState:
             finally:
                 self._idle_scope = self.idle_since = None
 
-    def end_idle(self) -> None:
+    def close_if_idle(self) -> None:
         """Close the connection if it is idle, and stop counting it as idle."""
         if self._idle_scope is not None:
             self._idle_scope.cancel()
@@ -329,10 +329,10 @@ class HttpServerConnection:
             response = await self._handle(request)
             await self._respond(request.method, response)
         except RequestRejected as refusal:
-            await self._refuse(refusal)
+            await self._reject_request(refusal)
             return False
         except h11.RemoteProtocolError as error:
-            await self._refuse(_to_rejection(error))
+            await self._reject_request(_to_rejection(error))
             return False
         finally:
             self._release_body()
@@ -347,7 +347,7 @@ class HttpServerConnection:
         limit_s = self._limits.header_s if is_first else self._limits.idle_s
         has_data = False
         try:
-            with self._client.idling(limit_s) as idle_scope:
+            with self._client.mark_idle(limit_s) as idle_scope:
                 await self._receive_data()
                 has_data = True
         except Disconnected:
@@ -503,7 +503,7 @@ class HttpServerConnection:
         body = response.body
         if isinstance(body, bytes):
             content = b"" if method == "HEAD" else body
-            head = self._head(response, len(body), is_last=self._service.closing.is_set())
+            head = self._build_head(response, len(body), is_last=self._service.closing.is_set())
             await self._send(head, h11.Data(data=content), h11.EndOfMessage())
             return
         self._release_body()
@@ -518,7 +518,7 @@ class HttpServerConnection:
         self, method: str, response: Response, body: AsyncIterator[bytes]
     ) -> None:
         try:
-            head = self._head(response, None, is_last=True)
+            head = self._build_head(response, None, is_last=True)
             if method == "HEAD":
                 await self._send(head, h11.EndOfMessage())
                 return
@@ -535,7 +535,7 @@ class HttpServerConnection:
         finally:
             await close_stream(body, self._limits.linger_s)
 
-    def _head(self, response: Response, length: int | None, *, is_last: bool) -> h11.Response:
+    def _build_head(self, response: Response, length: int | None, *, is_last: bool) -> h11.Response:
         """Build the status line and headers.
 
         ``length`` is None for a streamed body. ``is_last`` closes the connection after this
@@ -582,7 +582,7 @@ class HttpServerConnection:
 
     # -------------------------------------------------------------------------------- the end
 
-    async def _refuse(self, refusal: RequestRejected) -> None:
+    async def _reject_request(self, refusal: RequestRejected) -> None:
         """Report a rejection, and send the error response unless a response has already started."""
         self._client.report_rejection(refusal.kind, str(refusal))
         self._release_body()
@@ -592,7 +592,7 @@ class HttpServerConnection:
         text = f"{refusal}\n".encode()
         response = Response(refusal.status, text, TEXT, refusal.headers)
         self._stats.answers[refusal.status] += 1
-        head = self._head(response, len(text), is_last=True)
+        head = self._build_head(response, len(text), is_last=True)
         await self._send(head, h11.Data(data=text), h11.EndOfMessage())
 
     async def _linger(self) -> None:
@@ -601,7 +601,7 @@ class HttpServerConnection:
         Closing with unread data would reset the connection, and the response could be lost (RFC
         9112 9.6).
         """
-        with self._client.idling(self._limits.linger_s):
+        with self._client.mark_idle(self._limits.linger_s):
             try:
                 # TLS streams cannot be half-closed; their clients rely on Content-Length.
                 if isinstance(self._stream, trio.abc.HalfCloseableStream):

@@ -65,16 +65,16 @@ from dnslb.net.tls import trust_as_curl_does
 # Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.election.kubernetes.api_server")
 
-SERVICE_ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+SERVICE_ACCOUNT_DIR = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 _POD_CREDENTIALS_LABEL = "The service account of this pod"
 CONNECT_S_MAX = 5.0
-WATCH_S = 60
+WATCH_TIMEOUT_S = 60
 """The server-side timeout of a watch. The next watch resumes where this one ended."""
-_IDLE_S_MAX = WATCH_S + 15.0
+_IDLE_S_MAX = WATCH_TIMEOUT_S + 15.0
 _POOL_SIZE = 12
 """The number of idle connections to keep: one for each thread of an `ApiSession`."""
 _CHUNK_BYTES = 64 * 1024
-_METHODS = {"create": "POST", "update": "PUT", "get": "GET", "list": "GET", "watch": "GET"}
+_METHOD_BY_VERB = {"create": "POST", "update": "PUT", "get": "GET", "list": "GET", "watch": "GET"}
 _HEADERS = {"Accept": "application/json", "User-Agent": f"dnslb/{__version__}"}
 # A watch can be idle for a long time. TCP keepalive detects a vanished server within 30 s.
 _SOCKET_OPTIONS = [
@@ -116,7 +116,7 @@ def _static_client(config: StaticConfig) -> _Client:
     return _Client(config.server, pool, "cert_file" in config.tls_files, config.authorization)
 
 
-def _package_client(kubeconfig: Path, context: str) -> _Client:
+def _kubeconfig_client(kubeconfig: Path, context: str) -> _Client:
     """Load a kubeconfig with the `kubernetes` package."""
     from kubernetes.client import Configuration  # noqa: PLC0415 - lazy
     from kubernetes.client.rest import RESTClientObject  # noqa: PLC0415 - lazy
@@ -167,7 +167,7 @@ class ApiServerConnection:
     def __init__(
         self,
         kubeconfig: Path | None,
-        service_account: Path = SERVICE_ACCOUNT,
+        service_account: Path = SERVICE_ACCOUNT_DIR,
         outside_pod_advice: str = "Outside a pod, set --k8s-kubeconfig.",
         context: str = "",
     ) -> None:
@@ -186,7 +186,7 @@ class ApiServerConnection:
                 elif (static_config := read_kubeconfig(kubeconfig, context)) is not None:
                     self._client = _static_client(static_config)
                 else:
-                    self._client = _package_client(kubeconfig, context)
+                    self._client = _kubeconfig_client(kubeconfig, context)
             self._pool = _install_connection_classes(self._client.pool)
             headers = self._headers()
         except Exception as e:
@@ -231,7 +231,7 @@ class ApiServerConnection:
                 "watch": "1",
                 "resourceVersion": version,
                 "allowWatchBookmarks": "true",
-                "timeoutSeconds": str(WATCH_S),
+                "timeoutSeconds": str(WATCH_TIMEOUT_S),
             }
         )
         with _translate_errors(call):
@@ -261,7 +261,7 @@ class ApiServerConnection:
         if remaining_s <= 0:
             raise KubernetesTemporary(f"The {call} timed out before it was sent.")
         return self._pool.request(
-            _METHODS[call.verb],
+            _METHOD_BY_VERB[call.verb],
             self.server + target,
             body=body,
             headers=headers,
@@ -454,7 +454,7 @@ def _read_response(
                 if call.writes
                 else KubernetesInvalidResponse(sentence)
             )
-        if boot_s() >= cancellable.ends_at:
+        if boot_s() >= cancellable.deadline:
             raise LateError("timed out reading the response")
     return ApiResponse(response.status, b"".join(parts), response.headers.get("Retry-After", ""))
 
@@ -495,13 +495,13 @@ def _raise_unreachable(call: Request, error: Exception) -> NoReturn:
             f"Cannot connect to {peer} at {failure.conn.host}:{failure.conn.port} for the "
             f"{call}: {one_line(cause.strerror or str(cause))}"
         ) from error
-    sentence = f"{summary}: {_plain_reason(error)}"
+    sentence = f"{summary}: {_root_cause_text(error)}"
     if call.writes and was_sent:
         raise KubernetesOutcomeUnknown(f"{sentence} The write may have been applied.") from error
     raise KubernetesTemporary(sentence) from error
 
 
-def _plain_reason(error: BaseException) -> str:
+def _root_cause_text(error: BaseException) -> str:
     """Describe the innermost error, because urllib3's wrappers print the repr of their cause."""
     while inner_error := next((arg for arg in error.args if isinstance(arg, BaseException)), None):
         error = inner_error

@@ -10,14 +10,14 @@ from contextlib import suppress
 from types import SimpleNamespace
 from typing import Any
 
-PLUGIN_S_MAX = 15.0
+PLUGIN_TIMEOUT_S = 15.0
 _KILL_WAIT_S_MAX = 2.0
 _running_groups: set[int] = set()
 """The process groups of the plugins that are running."""
 
 
-class _Plugin(subprocess.Popen[Any]):
-    """A plugin process, which is killed together with its children after `PLUGIN_S_MAX`."""
+class _PluginProcess(subprocess.Popen[Any]):
+    """A plugin process, which is killed together with its children after `PLUGIN_TIMEOUT_S`."""
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         options["start_new_session"] = True
@@ -27,18 +27,18 @@ class _Plugin(subprocess.Popen[Any]):
         """Return the plugin's output. The package passes no input and no timeout."""
         _running_groups.add(self.pid)
         try:
-            return super().communicate(timeout=PLUGIN_S_MAX)
+            return super().communicate(timeout=PLUGIN_TIMEOUT_S)
         except subprocess.TimeoutExpired:
             _kill(self.pid)
             with suppress(subprocess.TimeoutExpired):
                 super().communicate(timeout=_KILL_WAIT_S_MAX)
             # Drop the original error, which quotes the plugin's arguments.
-            raise TimeoutError(f"exec: process timed out after {PLUGIN_S_MAX:g} s") from None
+            raise TimeoutError(f"exec: process timed out after {PLUGIN_TIMEOUT_S:g} s") from None
         finally:
             _running_groups.discard(self.pid)
 
 
-BOUNDED_SUBPROCESS = SimpleNamespace(**vars(subprocess) | {"Popen": _Plugin})
+BOUNDED_SUBPROCESS = SimpleNamespace(**vars(subprocess) | {"Popen": _PluginProcess})
 """A replacement for the `subprocess` module, for the package's modules that run plugins."""
 
 

@@ -16,9 +16,9 @@ from pathlib import Path
 from dnslb.net.kubernetes.kubeconfig_choice import as_mapping, user_entry
 from dnslb.net.kubernetes.request_response_types import one_line
 
-_EXIT_STATUS = re.compile(r"(?:exec|cmd-path): process returned (-?\d+)")
-_TIMED_OUT = re.compile(r"exec: process timed out after ([\d.]+ s)")
-_NOT_STARTED = re.compile(r"\[Errno \d+\] ([A-Za-z ]+)")
+_EXIT_STATUS_PATTERN = re.compile(r"(?:exec|cmd-path): process returned (-?\d+)")
+_TIMEOUT_PATTERN = re.compile(r"exec: process timed out after ([\d.]+ s)")
+_START_ERROR_PATTERN = re.compile(r"\[Errno \d+\] ([A-Za-z ]+)")
 _RUN_MANUALLY_ADVICE = "Run it manually, with the same user, arguments and environment as dnslb"
 
 
@@ -57,11 +57,11 @@ def describe_plugin_failure(log_messages: list[str]) -> str:
     if not log_messages:
         return ""
     text = log_messages[-1]
-    if exit_match := _EXIT_STATUS.match(text):
+    if exit_match := _EXIT_STATUS_PATTERN.match(text):
         return f"it exited with {exit_match[1]}"
-    if timeout_match := _TIMED_OUT.match(text):
+    if timeout_match := _TIMEOUT_PATTERN.match(text):
         return f"it did not finish within {timeout_match[1]} and was killed"
-    if errno_match := _NOT_STARTED.match(text):
+    if errno_match := _START_ERROR_PATTERN.match(text):
         return f"it could not be started ({errno_match[1].strip()})"
     return "its output is invalid"
 

@@ -18,7 +18,7 @@ class KubeconfigChoice:
     """
 
     def __init__(self, default: Path | None = None) -> None:
-        self._default_paths = (default,) if default else _from_environment()
+        self._default_paths = (default,) if default else _env_kubeconfigs()
         self._first_contexts: dict[tuple[Path, ...], str] = {}
 
     def remember_context(self, explicit_path: str) -> str:
@@ -67,7 +67,7 @@ def as_mapping(value: object) -> Mapping[str, object]:
     return value if isinstance(value, Mapping) else {}
 
 
-def _from_environment() -> tuple[Path, ...]:
+def _env_kubeconfigs() -> tuple[Path, ...]:
     """Return the files in ``KUBECONFIG``, or none in a pod, which has its service account."""
     if os.environ.get("KUBERNETES_SERVICE_HOST"):
         return ()

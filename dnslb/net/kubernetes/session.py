@@ -44,12 +44,12 @@ class ApiSession:
         self._connection: ApiServerConnection | None = None
         self._load_lock = trio.Lock()
         self._calls = trio.CapacityLimiter(CALLS_MAX)
-        self._watches = trio.CapacityLimiter(WATCHES_MAX)
+        self._watch_limiter = trio.CapacityLimiter(WATCHES_MAX)
 
     @property
     def threads_busy(self) -> int:
         """The number of threads in calls and watches, including those of cancelled callers."""
-        return int(self._calls.borrowed_tokens + self._watches.borrowed_tokens)
+        return int(self._calls.borrowed_tokens + self._watch_limiter.borrowed_tokens)
 
     async def ensure_connected(self) -> ApiServerConnection:
         """Return the connection, loading its configuration if necessary. Raises `ConfigError`."""
@@ -94,8 +94,8 @@ class ApiSession:
     ) -> WatchStream:
         cancellable = cancellable_call()
         start_watch = partial(connection.open_watch, call, version, cancellable)
-        lines = await run_in_thread(start_watch, self._watches, cancellable)
-        return WatchStream(lines, cancellable, self._watches)
+        lines = await run_in_thread(start_watch, self._watch_limiter, cancellable)
+        return WatchStream(lines, cancellable, self._watch_limiter)
 
     async def _connect_or_refuse(self) -> ApiServerConnection:
         try:
@@ -154,7 +154,7 @@ def require_package(feature: str) -> None:
         )
 
 
-def connector(kubeconfig: Path | None) -> Callable[[], ApiServerConnection]:
+def make_connector(kubeconfig: Path | None) -> Callable[[], ApiServerConnection]:
     """Return the blocking ``connect`` function for the election's `ApiSession`.
 
     The slow import of the `kubernetes` package happens in the thread that connects. Raises

@@ -104,9 +104,9 @@ def read_kubeconfig(path: Path, name: str = "") -> StaticConfig | None:
     """
     try:
         document = yaml.safe_load(_read_text(path))
-        context = _named(document, "context", name or document["current-context"])
-        cluster = msgspec.convert(_named(document, "cluster", context["cluster"]), _Cluster)
-        user = msgspec.convert(_named(document, "user", context["user"]), _User)
+        context = _entry(document, "context", name or document["current-context"])
+        cluster = msgspec.convert(_entry(document, "cluster", context["cluster"]), _Cluster)
+        user = msgspec.convert(_entry(document, "user", context["user"]), _User)
         return _build_config(path.absolute().parent, cluster, user)
     except (yaml.YAMLError, msgspec.ValidationError, LookupError, TypeError, ValueError):
         return None  # The `kubernetes` package then loads the file and reports any error.
@@ -132,7 +132,7 @@ def _build_config(directory: Path, cluster: _Cluster, user: _User) -> StaticConf
     return config
 
 
-def _named(whole: Mapping[str, list[dict[str, object]]], kind: str, name: object) -> dict[str, str]:
+def _entry(whole: Mapping[str, list[dict[str, object]]], kind: str, name: object) -> dict[str, str]:
     """Return the only entry of this kind and name. Raises `ValueError` for none or several."""
     (entry,) = (item[kind] for item in whole[f"{kind}s"] if item["name"] == name)
     if not isinstance(entry, dict):

@@ -28,7 +28,7 @@ def raise_descriptor_limit() -> None:
             resource.setrlimit(resource.RLIMIT_NOFILE, (target_limit, hard))
 
 
-def return_freed_memory() -> None:
+def configure_malloc() -> None:
     """Configure glibc's allocator to return freed memory to the system.
 
     By default, glibc keeps an arena per thread and keeps raising its mmap threshold (mallopt(3)),

@@ -20,7 +20,7 @@ STATUS_CHARACTERS_MAX = 400
 STATUS_POLL_S = 1.0
 """How often `SystemdNotifier.run` checks whether the status has changed."""
 RETRY_S = 0.05
-TRIES_MAX = 20
+SEND_ATTEMPTS_MAX = 20
 
 
 class SystemdNotifier:
@@ -48,15 +48,15 @@ class SystemdNotifier:
         """Report that startup or a reload is complete."""
         return self._send("READY=1", status)
 
-    def reloading(self) -> bool:
+    def notify_reloading(self) -> bool:
         """Report that a reload has started, as Type=notify-reload requires. `ready` must follow."""
         return self._send(f"RELOADING=1\nMONOTONIC_USEC={monotonic_usec()}")
 
-    def stopping(self, status: str = "") -> bool:
+    def notify_stopping(self, status: str = "") -> bool:
         """Report that shutdown has started."""
         return self._send("STOPPING=1", status)
 
-    def watchdog(self) -> bool:
+    def ping_watchdog(self) -> bool:
         """Ping the watchdog. Call this at least twice per `watchdog_s`."""
         return self._send("WATCHDOG=1")
 
@@ -72,15 +72,15 @@ class SystemdNotifier:
         return await self._retry(lambda: self.ready(status))
 
     async def reloading_with_retry(self) -> bool:
-        """Send `reloading`, retrying briefly if systemd is busy.
+        """Send `notify_reloading`, retrying briefly if systemd is busy.
 
         Without it, a Type=notify-reload unit does not accept `ready` as the end of the reload, and
         ``systemctl reload`` waits until it times out.
         """
-        return await self._retry(self.reloading)
+        return await self._retry(self.notify_reloading)
 
     async def _retry(self, notify: Callable[[], bool]) -> bool:
-        for _ in range(TRIES_MAX):
+        for _ in range(SEND_ATTEMPTS_MAX):
             if self._address is None or notify():
                 return self._address is not None
             await trio.sleep(RETRY_S)
@@ -98,7 +98,7 @@ class SystemdNotifier:
         poll_s, since_ping_s, last_status = min(STATUS_POLL_S, ping_s), ping_s, ""
         while True:
             since_ping_s += poll_s
-            if self.watchdog_s is not None and since_ping_s >= ping_s and self.watchdog():
+            if self.watchdog_s is not None and since_ping_s >= ping_s and self.ping_watchdog():
                 since_ping_s = 0.0
             sentence = describe()
             if sentence != last_status and self.status(sentence):

@@ -17,7 +17,7 @@ from dnslb.model.sanitize_text import single_line
 
 log = logging.getLogger(__name__)
 
-OUTPUT_SHOWN_MAX = 300
+OUTPUT_EXCERPT_MAX = 300
 STDERR_BYTES_MAX = 4096
 OUTPUT_GRACE_S = 0.1
 """How long to wait for the rest of a command's output, which a background process may keep open."""
@@ -25,7 +25,7 @@ START_S_MAX = 2.0
 KILL_WAIT_S_MAX = 5.0
 """How long to wait for a killed process. One that is stuck in the kernel is then abandoned."""
 _SAFE_ENV_VARIABLES = ("PATH", "HOME", "LANG", "LC_ALL", "TZ")
-_DISCARD_INPUT = ("/bin/sh", "-c", "command -v cat && exec 3<&0 && { cat <&3 & }")
+_DISCARD_INPUT_ARGV = ("/bin/sh", "-c", "command -v cat && exec 3<&0 && { cat <&3 & }")
 """Reads its input to the end in the background, where the shell would replace descriptor 0."""
 
 
@@ -50,7 +50,7 @@ class CapturedOutput(NamedTuple):
     """Whether it exited with 0, but a background process kept its output open until the timeout."""
 
 
-def without_secrets(environ: Mapping[str, str]) -> dict[str, str]:
+def safe_environment(environ: Mapping[str, str]) -> dict[str, str]:
     """Return the environment variables that are safe for any command; others may hold secrets."""
     return {name: environ[name] for name in _SAFE_ENV_VARIABLES if name in environ}
 
@@ -73,7 +73,7 @@ async def run_command(
         input_file.write(stdin)
         input_file.seek(0)
         process = await _start(arguments, environment, input_file, output, subprocess.STDOUT)
-        code = await _wait_ended(process, timeout_s, grace_s)
+        code = await _wait_for_exit(process, timeout_s, grace_s)
         return SubprocessResult(code, _output_tail(output))
 
 
@@ -153,8 +153,8 @@ class _Pipe:
             os.set_blocking(self._stream.fileno(), True)
             try:
                 null, path = subprocess.DEVNULL, {"PATH": os.defpath}
-                shell = await _start(_DISCARD_INPUT, path, self._stream.fileno(), null, null)
-                if await _wait_ended(shell, START_S_MAX, 0.0) != 0:
+                shell = await _start(_DISCARD_INPUT_ARGV, path, self._stream.fileno(), null, null)
+                if await _wait_for_exit(shell, START_S_MAX, 0.0) != 0:
                     raise OSError("cannot run cat")
             except OSError as error:
                 log.warning("a command's background process can no longer write output: %s", error)
@@ -189,7 +189,7 @@ async def _kill(process: trio.Process) -> None:
         await process.wait()
 
 
-async def _wait_ended(process: trio.Process, timeout_s: float, grace_s: float) -> int | None:
+async def _wait_for_exit(process: trio.Process, timeout_s: float, grace_s: float) -> int | None:
     try:
         with trio.move_on_after(timeout_s):
             return await process.wait()
@@ -205,5 +205,5 @@ async def _wait_ended(process: trio.Process, timeout_s: float, grace_s: float) -
 
 def _output_tail(output: IO[bytes]) -> str:
     size = output.seek(0, os.SEEK_END)
-    output.seek(max(0, size - OUTPUT_SHOWN_MAX))
-    return single_line(output.read(OUTPUT_SHOWN_MAX).decode(errors="replace"))
+    output.seek(max(0, size - OUTPUT_EXCERPT_MAX))
+    return single_line(output.read(OUTPUT_EXCERPT_MAX).decode(errors="replace"))

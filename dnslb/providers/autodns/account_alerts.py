@@ -73,13 +73,15 @@ async def fetch_password_expiry(http: AutoDnsHttp) -> PasswordExpiry:
     """
     body = {"user": http.username, "password": http.password(), "context": http.context}
     login = AutoDnsRequest(
-        "POST", "/login", "checking the password expiry", body, aside=True, headers={}
+        "POST", "/login", "checking the password expiry", body, is_auth_call=True, headers={}
     )
     async with http.connection() as connection:
         response = await connection.request(login, RequestPriority.ROUTINE)
         if session_id := response.headers.get(SESSION_HEADER.lower()):
             headers = {SESSION_HEADER: session_id, CONTEXT_HEADER: str(http.context)}
-            logout = AutoDnsRequest("DELETE", "/logout", "logging out", aside=True, headers=headers)
+            logout = AutoDnsRequest(
+                "DELETE", "/logout", "logging out", is_auth_call=True, headers=headers
+            )
             try:
                 await connection.request(logout, RequestPriority.ROUTINE)
             except ProviderError as error:
@@ -106,7 +108,7 @@ def _parse_expiry(response: AutoDnsResponse) -> PasswordExpiry:
 
 
 REJECTED_KIND, PASSWORD, SUBJECT = Kind.CREDENTIALS_REJECTED, Kind.PASSWORD_EXPIRY, "autodns"
-FIRST_CHECK_S = 60.0
+FIRST_CHECK_DELAY_S = 60.0
 CHECK_INTERVAL_S = 86_400.0
 CHECK_RETRY_S = 3600.0
 """The delay before the password check is retried after a temporary failure."""
@@ -155,7 +157,7 @@ class AccountMonitor:
 
     async def _check_password_daily(self) -> None:
         while True:
-            await trio.sleep(FIRST_CHECK_S)
+            await trio.sleep(FIRST_CHECK_DELAY_S)
             revision = self._http.reloads.revision
             wait_s = await self._check_password()
             with trio.move_on_after(wait_s):

@@ -76,7 +76,7 @@ def bulk_errors(
     A zone that is missing from the response, or has contradictory results, gets `OutcomeUnknown`.
     """
     responses: dict[str, list[AutoDnsResponse]] = {}
-    for envelope in _envelopes(response.data):
+    for envelope in _zone_results(response.data):
         responses.setdefault(_zone_of(envelope), []).append(
             with_envelope(AutoDnsResponse(response.status), envelope)
         )
@@ -96,7 +96,7 @@ def _zone_error(responses: Iterable[AutoDnsResponse], zone: str) -> ProviderErro
     )
 
 
-def _envelopes(data: Iterable[object]) -> Iterator[Mapping[str, object]]:
+def _zone_results(data: Iterable[object]) -> Iterator[Mapping[str, object]]:
     """Yield the per-zone results of a bulk response, from a nested or a flat list.
 
     The API specification nests the list, while AutoDNS's own client expects a flat one.
@@ -128,15 +128,15 @@ log = logging.getLogger(__name__)
 REFUSED_KIND = Kind.BULK_REFUSED
 ZONES_INITIAL, ZONES_MIN, ZONES_MAX = 10, 2, 100
 CHANGES_MAX = 1000
-BATCH_S = WRITE_S_MAX * 0.4
+BATCH_TARGET_S = WRITE_S_MAX * 0.4
 """The target duration of a bulk request.
 
 AutoDNS does not document how long a zone takes, so batches start small and are resized from the
 measured time.
 """
-GATHER_S = 4.0
+BATCH_WAIT_S = 4.0
 """How long a batch waits for more zones to be read before it is sent."""
-PASS_S_MAX = 0.05
+LEASE_CHECK_WAIT_S = 0.05
 """How long a batch waits for all its zones to pass the final lease check (the write gate).
 
 It must be shorter than the safety margin that this check leaves before the lease expires.
@@ -193,7 +193,7 @@ class BulkWriteScheduler:
         zone_cache: ZoneCache,
         refusal: Watchable[str | None],
         urgency: RequestPriority = RequestPriority.FINISH,
-        gather_s: float = GATHER_S,
+        gather_s: float = BATCH_WAIT_S,
     ) -> None:
         self._urgency = urgency
         self._gather_s = gather_s
@@ -353,7 +353,7 @@ class BulkWriteScheduler:
         elif batch.is_outcome_unknown:
             self._size = max(ZONES_MIN, batch.sent // 4)
         elif batch.sent:
-            target_size = int(batch.sent * BATCH_S / max(batch.took_s, 0.001))
+            target_size = int(batch.sent * BATCH_TARGET_S / max(batch.took_s, 0.001))
             limit = min(ZONES_MAX, max(self._size, 2 * batch.sent))
             self._size = max(ZONES_MIN, min(target_size, limit))
 
@@ -416,7 +416,7 @@ class BulkRequest:
             OutcomeUnknown("the bulk request to AutoDNS was interrupted; the outcome is unknown")
         )
         try:
-            with trio.move_on_after(PASS_S_MAX):
+            with trio.move_on_after(LEASE_CHECK_WAIT_S):
                 await self._all_arrived.wait()
             self.sent = len(self._ready_writes)
             began_mono = mono_s()

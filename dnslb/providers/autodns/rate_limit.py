@@ -14,9 +14,9 @@ from dnslb.net.clock import mono_s
 from dnslb.providers.common.call_order import CURRENT_TURN
 
 CALLS_PER_S = 2.5
-LIMITS = CallLimits((RateLimit(30, 10.0),))
+RATE_LIMITS = CallLimits((RateLimit(30, 10.0),))
 """AutoDNS's limit of three requests per second, averaged over ten seconds."""
-HALF_LIMITS = CallLimits((RateLimit(15, 10.0),))
+HALF_RATE_LIMITS = CallLimits((RateLimit(15, 10.0),))
 """Half of AutoDNS's rate limit.
 
 In bulk mode, routine reads and background polling each get this much.

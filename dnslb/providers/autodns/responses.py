@@ -24,16 +24,16 @@ from dnslb.model.sanitize_text import single_line, truncate
 
 RECORD_MISSING, RECORD_PRESENT = "EF02021", "EF02022"
 _STALE_READ_CODES = frozenset({RECORD_MISSING, RECORD_PRESENT})
-_ADVICE = {
+_CODE_ADVICE = {
     "EF01000": "a value is missing or invalid; a wrong autodns-context can also cause this error",
     RECORD_MISSING: "a record to be removed does not exist",
     RECORD_PRESENT: "a record to be added already exists",
 }
 _CODE = re.compile(r"[A-Z]{1,2}[0-9]{1,12}")
-_STID = re.compile(r"[A-Za-z0-9._-]{1,64}")
-TEXT_LENGTH_MAX, TEXT_SHOWN_MAX = 4096, 160
+_STID_PATTERN = re.compile(r"[A-Za-z0-9._-]{1,64}")
+TEXT_LENGTH_MAX, EXCERPT_LENGTH_MAX = 4096, 160
 RETRY_AFTER_S_MAX = 300.0
-SERVER_TROUBLE_S = 5.0
+SERVER_ERROR_RETRY_S = 5.0
 MESSAGES_MAX = 50
 _DEPTH_MAX = 4
 
@@ -84,7 +84,7 @@ class AutoDnsResponse:
         description = ", ".join(parts)
         if self.text:
             text = self.text
-            excerpt = truncate(text, TEXT_SHOWN_MAX, "...")
+            excerpt = truncate(text, EXCERPT_LENGTH_MAX, "...")
             description += f" ({excerpt})"
         return f"{description}, stid {self.stid}" if self.stid else description
 
@@ -120,12 +120,12 @@ def with_envelope(base_response: AutoDnsResponse, envelope: object) -> AutoDnsRe
     summary = subject.get("summary") if isinstance(subject, dict) else None
     return replace(
         base_response,
-        kind=_matching(re.compile(r"[A-Z_]{1,32}"), status_object.get("type")),
+        kind=_text_if_matches(re.compile(r"[A-Z_]{1,32}"), status_object.get("type")),
         # The API reference calls this field "code"; an older help page calls it "resultCode".
-        code=_matching(_CODE, status_object.get("code") or status_object.get("resultCode")),
-        details=frozenset(_matching(_CODE, m.get("code")) for m in messages) - {""},
+        code=_text_if_matches(_CODE, status_object.get("code") or status_object.get("resultCode")),
+        details=frozenset(_text_if_matches(_CODE, m.get("code")) for m in messages) - {""},
         text=next(filter(None, texts), ""),
-        stid=_matching(_STID, envelope.get("stid")),
+        stid=_text_if_matches(_STID_PATTERN, envelope.get("stid")),
         data=tuple(data) if isinstance(data, list) else (),
         summary=summary if isinstance(summary, int) and not isinstance(summary, bool) else None,
     )
@@ -143,7 +143,7 @@ def error_for_read(response: AutoDnsResponse, action: str) -> ProviderError | No
     if response.status >= 500 or response.status == 408:
         return ProviderTemporary(
             f"AutoDNS server error while {action} ({response}); will retry",
-            response.retry_after_s or SERVER_TROUBLE_S,
+            response.retry_after_s or SERVER_ERROR_RETRY_S,
         )
     if 400 <= response.status < 500:
         return _refusal(response, action)
@@ -219,7 +219,7 @@ def _refusal(response: AutoDnsResponse, action: str) -> ProviderRefusal:
 
 
 def _advice(response: AutoDnsResponse) -> str:
-    return "; ".join(_ADVICE[code] for code in sorted(response.details & _ADVICE.keys()))
+    return "; ".join(_CODE_ADVICE[code] for code in sorted(response.details & _CODE_ADVICE.keys()))
 
 
 def _messages(value: object, depth: int) -> Iterator[Mapping[str, object]]:
@@ -232,7 +232,7 @@ def _messages(value: object, depth: int) -> Iterator[Mapping[str, object]]:
             yield from _messages(message.get("messages"), depth + 1)
 
 
-def _matching(pattern: re.Pattern[str], value: object) -> str:
+def _text_if_matches(pattern: re.Pattern[str], value: object) -> str:
     return value if isinstance(value, str) and pattern.fullmatch(value) else ""
 
 

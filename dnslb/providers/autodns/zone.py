@@ -24,7 +24,7 @@ from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord, ZoneCo
 
 JsonObject = Mapping[str, object]
 PAGE = 1000
-SETTLED_S = 5.0
+TIMESTAMP_AGE_S_MIN = 5.0
 """The minimum age of a zone's modification timestamp before it is used to detect changes."""
 _TYPES_BLOCKING_NAME = frozenset({"CNAME", "ALIAS", "PROCEED", "PROCEED_MUC", "A", "AAAA"})
 _TYPES_BLOCKING_SUBTREE = frozenset({"NS", "DNAME"})
@@ -151,13 +151,13 @@ def _stable_timestamp(updated: str, date: str) -> str:
     with.
 
     AutoDNS reports whole seconds, so a second change could get the same timestamp. ``updated`` must
-    therefore be at least `SETTLED_S` older than ``date``, the time of AutoDNS's response.
+    therefore be at least `TIMESTAMP_AGE_S_MIN` older than ``date``, the time of AutoDNS's response.
     """
     try:
         age = parsedate_to_datetime(date) - datetime.fromisoformat(updated)
     except (ValueError, TypeError):
         return ""
-    return updated if age.total_seconds() >= SETTLED_S else ""
+    return updated if age.total_seconds() >= TIMESTAMP_AGE_S_MIN else ""
 
 
 def _validated_zone_object(response: AutoDnsResponse, zone: str, name_server: str) -> JsonObject:

@@ -44,7 +44,7 @@ class AutoDnsService:
     def __init__(self, http: AutoDnsHttp, name_server: str | None = None) -> None:
         self.http = http
         self.zones: AsyncCache[Mapping[str, tuple[ListedZone, ...]]] = AsyncCache(self._list_zones)
-        self._preferred = name_server.lower().rstrip(".") if name_server else None
+        self._preferred_ns = name_server.lower().rstrip(".") if name_server else None
 
     def session(self, purpose: str = "", urgency: RequestPriority | None = None) -> AutoDnsSession:
         """Open a session. ``urgency`` is the rate limiter's priority for its reads."""
@@ -61,7 +61,7 @@ class AutoDnsService:
         listings = listings or (await self.zones.get(ZONE_MISS_AGE_S_MAX)).get(zone, ())
         servers = [listing.name_server for listing in listings]
         if len(servers) > 1:
-            servers = [s for s in servers if s.lower().rstrip(".") == self._preferred] or servers
+            servers = [s for s in servers if s.lower().rstrip(".") == self._preferred_ns] or servers
         if len(servers) == 1:
             return servers[0]
         if not servers:

@@ -14,7 +14,7 @@ from dnslb.model.dns.records import WriteReceipt
 from dnslb.model.election.lease import FencingToken
 from dnslb.net.clock import mono_s
 from dnslb.ports import ZoneChangeListener
-from dnslb.providers.autodns.rate_limit import HALF_LIMITS, RequestPriority
+from dnslb.providers.autodns.rate_limit import HALF_RATE_LIMITS, RequestPriority
 from dnslb.providers.autodns.zone import metadata_of
 from dnslb.providers.autodns.zone_api import AutoDnsService
 from dnslb.providers.common.generic_provider import (
@@ -33,7 +33,7 @@ _ONE_CALL = Cost(1)
 LIST_INTERVAL_S = 60.0
 FULL_READ_AGE_S_MAX = 3600.0
 """Each zone is read in full at least this often, even if the zone list shows no change."""
-COMPARED_S_MAX = 900.0
+ZONE_LIST_AGE_S_MAX = 900.0
 """Routine reads are served from the cache only if the zone list was fetched within this time.
 
 The list shows which zones were modified; those are read again in the background.
@@ -72,7 +72,7 @@ class ZoneCache:
         self._wakeup = trio.Event()
         self._listed_mono = float("-inf")
         self._is_watching = False
-        self._routine_budget = RoutineBudget(HALF_LIMITS)
+        self._routine_budget = RoutineBudget(HALF_RATE_LIMITS)
 
     @property
     def unconfirmed_count(self) -> int:
@@ -95,7 +95,7 @@ class ZoneCache:
         view = self._snapshots.get(zone)
         if not self._is_watching or view is None or not names <= view.names:
             return None
-        return view if mono_s() - self._compared_mono <= COMPARED_S_MAX else None
+        return view if mono_s() - self._compared_mono <= ZONE_LIST_AGE_S_MAX else None
 
     # --------------------------------------------------------------------------------- reading
 

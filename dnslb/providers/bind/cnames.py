@@ -35,7 +35,7 @@ async def find_cname_conflicts(
     rtypes_by_name: dict[str, set[str]] = {}
     for start in range(0, len(unchecked_names), NAMES_PER_BATCH):
         batch = unchecked_names[start : start + NAMES_PER_BATCH]
-        prereqs = [check for name in batch for check in _other_records_absent(name, observed)]
+        prereqs = [check for name in batch for check in _cname_only_prerequisites(name, observed)]
         failures = await reader.failed_prerequisites(zone, prereqs)
         if failures is None:
             # The server refuses updates, as for a frozen zone. Queries find the common types.
@@ -62,7 +62,7 @@ def _known_conflict(name: str, zone: str, observed: ObservedRecords) -> Blocker 
     return cname_conflict(name, zone, ())
 
 
-def _other_records_absent(name: str, observed: ObservedRecords) -> Iterator[Prerequisite]:
+def _cname_only_prerequisites(name: str, observed: ObservedRecords) -> Iterator[Prerequisite]:
     """Yield prerequisites that hold if ``name`` has no records other than a CNAME."""
     yield from (Prerequisite(name, rtype) for rtype in _COMMON_TYPES)
     if not observed.alias(name):

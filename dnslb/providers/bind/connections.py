@@ -45,7 +45,7 @@ from dnslb.providers.bind.primary_server import (
     no_response_error,
     tsig_error,
     unreachable_error,
-    unsigned_notauth,
+    unsigned_notauth_error,
     untrusted_response_error,
 )
 from dnslb.providers.common.call_order import CURRENT_TURN
@@ -54,9 +54,9 @@ CONNECT_S_MAX = 3.0
 RESPONSE_S_MAX = 5.0
 UPDATE_S_MAX = 10.0
 """The timeout for the response to an update, after which its outcome is unknown."""
-UPDATES_MAX = 16
+PARALLEL_UPDATES_MAX = 16
 """The limit on concurrent updates. BIND silently drops updates once more than 100 are queued."""
-QUERIES_MAX = 8
+PARALLEL_QUERIES_MAX = 8
 PIPELINE_MAX = 20
 """The limit on pipelined queries. BIND handles at most 23 at a time on one connection."""
 IDLE_S_MAX = 20.0
@@ -174,8 +174,8 @@ class DnsServerClient:
         self.server = server
         self.on_server_switch: Callable[[], None] = lambda: None
         self.read_key = read_key
-        self.update_limiter = trio.CapacityLimiter(UPDATES_MAX)
-        self._query_limiter = trio.CapacityLimiter(QUERIES_MAX)
+        self.update_limiter = trio.CapacityLimiter(PARALLEL_UPDATES_MAX)
+        self._query_limiter = trio.CapacityLimiter(PARALLEL_QUERIES_MAX)
         self._clock = clock or Clock()
         self._connect = connect or _connect_tcp
         self._idle_connections: deque[DnsConnection] = deque()
@@ -315,7 +315,7 @@ class DnsServerClient:
     @property
     def has_waiting_updates(self) -> bool:
         """Whether so many updates are in progress that others probably wait for their turn."""
-        return self.update_limiter.borrowed_tokens >= UPDATES_MAX // 2
+        return self.update_limiter.borrowed_tokens >= PARALLEL_UPDATES_MAX // 2
 
     @property
     def idle_count(self) -> int:
@@ -339,7 +339,7 @@ class DnsServerClient:
             if (refusal := tsig_error(self.server, e)) is not None:
                 raise refusal from e
             if isinstance(e, NotSigned) and wire[3] & 15 == dns.rcode.NOTAUTH:
-                raise unsigned_notauth(self.server) from e
+                raise unsigned_notauth_error(self.server) from e
             raise BadMessage(_with_rcode(str(e), wire)) from e
         if response.signed_at is not None:
             self.clock_skew_s = response.signed_at - self._clock.now().wall

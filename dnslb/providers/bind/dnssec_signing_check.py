@@ -24,8 +24,8 @@ from dnslb.providers.bind.connections import PIPELINE_MAX, DnsServerClient
 from dnslb.providers.bind.reader import PrimaryZoneReader
 from dnslb.providers.bind.update_messages import Prerequisite
 
-TICK_S = 5.0
-SIGN_S_MAX = 15.0
+POLL_INTERVAL_S = 5.0
+SIGNING_S_MAX = 15.0
 """How long a server may take to serve an update that it has accepted."""
 log = logging.getLogger("dnslb.providers.bind.signing")  # JSON logs show this name
 
@@ -71,7 +71,7 @@ class ZoneSigningMonitor:
 
     def expect_marker(self, zone: str, rdata: bytes) -> None:
         """Start checking for an ownership marker that the server has just accepted."""
-        self._pending_markers[zone] = _AcceptedMarker(rdata, self._clock.now().mono + SIGN_S_MAX)
+        self._pending_markers[zone] = _AcceptedMarker(rdata, self._clock.now().mono + SIGNING_S_MAX)
 
     def forget(self) -> None:
         """Drop all pending checks and results, because dnslb has switched to another server."""
@@ -97,7 +97,7 @@ class ZoneSigningMonitor:
         When a zone starts or stops serving its marker, ask the controller to read that zone again.
         """
         while True:
-            await trio.sleep(TICK_S)
+            await trio.sleep(POLL_INTERVAL_S)
             managed_zones = listener.zones() if self._pending_markers else ()
             zones = [zone for zone in managed_zones if zone in self._pending_markers]
             previously_unserved = set(self._unserved_zones)

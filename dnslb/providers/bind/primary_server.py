@@ -318,7 +318,7 @@ def tsig_error(server: PrimaryServer, error: Exception) -> ProviderError | None:
     return None
 
 
-def unsigned_notauth(server: PrimaryServer) -> KeyRefused:
+def unsigned_notauth_error(server: PrimaryServer) -> KeyRefused:
     """Return the error for an unsigned NOTAUTH, which is how PowerDNS rejects a signature."""
     origin = f" from {server.key.origin}" if server.key and server.key.origin else ""
     return KeyRefused(

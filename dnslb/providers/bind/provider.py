@@ -37,8 +37,8 @@ from dnslb.ports import ZoneChangeListener
 from dnslb.providers import features
 from dnslb.providers.bind.cnames import find_cname_conflicts
 from dnslb.providers.bind.connections import (
+    PARALLEL_UPDATES_MAX,
     UPDATE_S_MAX,
-    UPDATES_MAX,
     Connect,
     ConnectionCheckout,
     DnsServerClient,
@@ -57,7 +57,7 @@ from dnslb.providers.bind.reader import (
     ADDRESS_TYPES,
     ObservedRecords,
     PrimaryZoneReader,
-    Rtypes,
+    RtypesByName,
     TransferTooLarge,
     interpret_response,
     read_by_axfr,
@@ -76,13 +76,13 @@ from dnslb.providers.common.call_order import CURRENT_TURN
 from dnslb.providers.common.cname import cname_names, stored_target, with_cname_blockers
 from dnslb.providers.common.readiness_trial import block_names
 
-BATCH_MAX = 200
-REFUSED_S_MAX = 10.0
+BATCH_SIZE_MAX = 200
+REFUSAL_RETRY_S_MAX = 10.0
 """The longest wait before a refused update is retried.
 
 Only a retry shows that the zone was thawed or its `update-policy` fixed.
 """
-TTL_PAUSES_S = (0.0, 0.02, 0.1, 0.3)
+TTL_READBACK_DELAYS_S = (0.0, 0.02, 0.1, 0.3)
 """The delay before each attempt to read back a changed TTL."""
 TRANSFER_NAMES_MIN = 16
 TRANSFER_BYTES_PER_NAME = 8_192
@@ -95,7 +95,7 @@ log = logging.getLogger(__name__)
 
 class Rfc2136Provider(
     features.DynamicUpdates,
-    features.Markers,
+    features.OwnershipMarkers,
     features.PermissionCheck,
     features.Caveats,
     features.ClockSkew,
@@ -140,18 +140,18 @@ class Rfc2136Provider(
             fenced=ownership,
             marked=ownership,
             shared=True,
-            batch_max=BATCH_MAX,
-            zones_at_once=UPDATES_MAX,
+            batch_max=BATCH_SIZE_MAX,
+            zones_at_once=PARALLEL_UPDATES_MAX,
             write_s_max=0.0 if ownership else UPDATE_S_MAX,
             verifiable=True,
             pause_s=0.05,
-            refused_s_max=REFUSED_S_MAX,
+            refused_s_max=REFUSAL_RETRY_S_MAX,
             probes_rrsets=True,
         )
         # By zone: the names that belonged to another zone at their last read, with the reason.
         self._names_in_other_zones: dict[str, dict[str, str]] = {}
         self._no_transfer: dict[str, float] = {}
-        self._denied: dict[str, dict[RRsetKey, Blocker]] = {}
+        self._denials: dict[str, dict[RRsetKey, Blocker]] = {}
         # The zones whose last search for denied RRsets was cut short for a failover.
         self._interrupted_searches: set[str] = set()
 
@@ -169,7 +169,7 @@ class Rfc2136Provider(
         """Discard everything that was cached about the previous server."""
         self._names_in_other_zones.clear()
         self._no_transfer.clear()
-        self._denied.clear()
+        self._denials.clear()
         self._signing_monitor.forget()
         self._soa_poller.reset()
 
@@ -257,7 +257,7 @@ class Rfc2136Provider(
                 self._interrupted_searches.add(zone)
             else:
                 self._interrupted_searches.discard(zone)
-                self._denied[zone] = denials
+                self._denials[zone] = denials
         except ProviderError as error:
             # Do not fail the read: a failover may be waiting for these records.
             log.warning(
@@ -265,7 +265,7 @@ class Rfc2136Provider(
                 zone,
                 error,
             )
-        return {key: blocker for key, blocker in self._denied.get(zone, {}).items() if key in keys}
+        return {key: blocker for key, blocker in self._denials.get(zone, {}).items() if key in keys}
 
     async def _read_records(
         self, zone: str, names: frozenset[str], alias_names: frozenset[str]
@@ -279,7 +279,7 @@ class Rfc2136Provider(
         await self._reader.confirm(zone, observed)
         return observed
 
-    async def _read_by_transfer(self, zone: str, rtypes: Rtypes) -> ObservedRecords | None:
+    async def _read_by_transfer(self, zone: str, rtypes: RtypesByName) -> ObservedRecords | None:
         """Read the names by zone transfer; return None if they should be queried individually."""
         now_mono, count = self._clock.now().mono, len(rtypes)
         if count < TRANSFER_NAMES_MIN or now_mono < self._no_transfer.get(zone, now_mono):
@@ -308,10 +308,10 @@ class Rfc2136Provider(
         The caller must call `PreparedUpdate.aclose`.
         """
         plan.check({change.key.name for change in plan.changes})
-        if len(plan.changes) > BATCH_MAX:
+        if len(plan.changes) > BATCH_SIZE_MAX:
             raise ProviderRefusal(
                 f"an update of {plan.zone} was not sent: it has {len(plan.changes)} changes, "
-                f"and the limit is {BATCH_MAX}"
+                f"and the limit is {BATCH_SIZE_MAX}"
             )
         other_zone_reasons = self._names_in_other_zones.get(plan.zone, {})
         for change in plan.changes:
@@ -509,7 +509,7 @@ class PreparedUpdate:
         highest = max(changes, key=lambda change: change.after.ttl if change.after else 0)
         (name, rtype), new_rrset = highest.key, highest.after
         assert new_rrset is not None
-        for pause_s in TTL_PAUSES_S:
+        for pause_s in TTL_READBACK_DELAYS_S:
             await trio.sleep(pause_s)
             try:
                 response = await checkout.query(partial(query, name, rtype))

@@ -41,8 +41,8 @@ from dnslb.net.dns.wire import (
     to_rcode,
 )
 from dnslb.providers.bind.connections import (
+    PARALLEL_QUERIES_MAX,
     PIPELINE_MAX,
-    QUERIES_MAX,
     RESPONSE_S_MAX,
     ConnectionLost,
     DnsConnection,
@@ -222,7 +222,7 @@ NAMES_PER_BATCH = 150
 """
 ITEMS_PER_CHECKPOINT = 500
 """The number of cheap items (microseconds each) to process before yielding to the event loop."""
-PAUSES_S = (0.0, 0.02, 0.1, 0.5, 1.0)
+RETRY_DELAYS_S = (0.0, 0.02, 0.1, 0.5, 1.0)
 """The delay before each retry for unconfirmed records.
 
 An inline-signed zone lags by milliseconds.
@@ -236,7 +236,7 @@ Even that name's own wildcard does not match, because a wildcard does not cover 
 """
 
 
-Rtypes = Mapping[str, tuple[str, ...]]
+RtypesByName = Mapping[str, tuple[str, ...]]
 """The record types to query, by name."""
 
 
@@ -244,7 +244,7 @@ Rtypes = Mapping[str, tuple[str, ...]]
 class ObservedRecords:
     """The results of querying a set of names in one zone, by name and record type."""
 
-    rtypes: Rtypes
+    rtypes: RtypesByName
     found: dict[tuple[str, str], QueryResult] = field(default_factory=dict)
     is_transferred: bool = False
     """Whether all results come from a zone transfer, so that none can come from a wildcard."""
@@ -324,7 +324,7 @@ class PrimaryZoneReader:
                     return zone
         return None
 
-    async def read_records(self, zone: str, rtypes: Rtypes) -> ObservedRecords:
+    async def read_records(self, zone: str, rtypes: RtypesByName) -> ObservedRecords:
         """Query and confirm the given record types, and any CNAME, at each name."""
         observed = ObservedRecords(rtypes)
         await self._query_names(zone, observed, rtypes)
@@ -339,7 +339,7 @@ class PrimaryZoneReader:
         attempts.
         """
         suspect_names: Collection[str] = observed.rtypes
-        for pause_s in PAUSES_S:
+        for pause_s in RETRY_DELAYS_S:
             failures = await self._all_failed_prerequisites(zone, observed, suspect_names)
             if failures is None:
                 await self._drop_wildcard_answers(zone, observed)
@@ -384,7 +384,7 @@ class PrimaryZoneReader:
         `ProviderError` if the result cannot be determined.
         """
         siblings = {name: f"*.{_parent(name)}" for name in names if name != zone}
-        wildcards = await self.find_answered(zone, set(siblings.values()))
+        wildcards = await self.find_resolvable_names(zone, set(siblings.values()))
         probes = {_PROBE_PREFIX + name: name for name, one in siblings.items() if one in wildcards}
         for name in probes.values():
             if len(encode_name(name)) + len(_PROBE_PREFIX) > NAME_BYTES_MAX:
@@ -393,9 +393,9 @@ class PrimaryZoneReader:
                     f"server {self._client.server} refuses updates of {zone}; if the zone is "
                     f"frozen, run 'rndc thaw {zone}'"
                 )
-        return {probes[probe] for probe in await self.find_answered(zone, probes)}
+        return {probes[probe] for probe in await self.find_resolvable_names(zone, probes)}
 
-    async def find_answered(self, zone: str, names: Iterable[str]) -> set[str]:
+    async def find_resolvable_names(self, zone: str, names: Iterable[str]) -> set[str]:
         """Return those of ``names`` that exist in ``zone`` or match one of its wildcards."""
         remaining_names, answered_names = iter(names), set[str]()
         while part := list(islice(remaining_names, PIPELINE_MAX)):
@@ -439,7 +439,7 @@ class PrimaryZoneReader:
                     nursery.cancel_scope.cancel()
 
         async with trio.open_nursery() as nursery:
-            for _ in range(min(QUERIES_MAX, len(keys))):
+            for _ in range(min(PARALLEL_QUERIES_MAX, len(keys))):
                 nursery.start_soon(query_worker, nursery)
         if errors:
             raise errors[0]
@@ -645,7 +645,7 @@ class TransferTooLarge(Exception):
 
 
 async def read_by_axfr(
-    client: DnsServerClient, zone: str, rtypes: Rtypes, bytes_max: int = TRANSFER_BYTES_MAX
+    client: DnsServerClient, zone: str, rtypes: RtypesByName, bytes_max: int = TRANSFER_BYTES_MAX
 ) -> ObservedRecords:
     """Read the A and AAAA records of many names with one zone transfer (AXFR, RFC 5936).
 
@@ -694,7 +694,7 @@ async def _receive(
 
 
 async def _to_observed_records(
-    client: DnsServerClient, reader: TransferReader, rtypes: Rtypes
+    client: DnsServerClient, reader: TransferReader, rtypes: RtypesByName
 ) -> ObservedRecords:
     transfer, observed = reader.records, ObservedRecords(rtypes, is_transferred=True)
     empty_result = QueryResult()

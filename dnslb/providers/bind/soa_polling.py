@@ -50,7 +50,7 @@ PAUSE_S_MAX = 60.0
 UNRESPONSIVE_S = 10.0
 """How long the server may be unresponsive before an alert is raised; longer than a restart takes.
 """
-_RETRY_BACKOFF = Backoff(first_s=ROUND_S, max_s=5.0, jitter=0.0)
+_RETRY_BACKOFF = Backoff(initial_s=ROUND_S, max_s=5.0, jitter=0.0)
 
 
 class SoaPollResult(NamedTuple):
@@ -182,7 +182,7 @@ class SoaPoller:
         self._client = client
         self._clock = clock
         self._zones: dict[str, WatchedZone] = {}
-        self._extra_polls = self._all_names()
+        self._extra_polls = self._cycle_polls()
         self._change_listener: ZoneChangeListener | None = None
 
     def reset(self) -> None:
@@ -279,7 +279,7 @@ class SoaPoller:
                 return
             await trio.sleep(YIELD_S)
 
-    def _all_names(self) -> Iterator[SoaPoll]:
+    def _cycle_polls(self) -> Iterator[SoaPoll]:
         """Cycle through all managed names forever. Must not be advanced while there are none."""
         while True:
             for zone, zone_state in list(self._zones.items()):

@@ -12,7 +12,7 @@ from dnslb.net.dns.wire import (
     IN,
     MESSAGE_BYTES_MAX,
     NONE,
-    QUESTION,
+    QUESTION_STRUCT,
     RECORD,
     RTYPES,
     UPDATE,
@@ -106,7 +106,7 @@ class DynamicUpdate:
         count = sum(len(records) for records in conditions)
         names.buffer += HEADER.pack(message_id, UPDATE, 1, count, len(changes), 0)
         names.write(self._zone)
-        names.buffer += QUESTION.pack(RTYPES["SOA"], IN)
+        names.buffer += QUESTION_STRUCT.pack(RTYPES["SOA"], IN)
         for records in (*conditions, changes):
             for name, rtype, rclass, ttl, rdata in records:
                 names.write(name)

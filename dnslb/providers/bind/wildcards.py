@@ -68,7 +68,7 @@ class WildcardFinder:
             are_unused = not names or await self._reader.prerequisites_hold(self._zone, prereqs)
             if are_unused is None:
                 # This includes empty non-terminals, which `find` ignores: they have no records.
-                answered = await self._reader.find_answered(self._zone, names)
+                answered = await self._reader.find_resolvable_names(self._zone, names)
                 return answered - await self._reader.find_synthesized(self._zone, answered)
             if are_unused:
                 return set()

@@ -158,7 +158,7 @@ class CloudflareApi:
         path = f"/zones/{zone.id}/dns_records?{urlencode({**filters, 'per_page': 5})}"
         return await self._get(path, f"reading {zone.name}", list[Record], _dns_advice(zone))
 
-    async def batch(self, zone: Zone, operations: Mapping[str, Sequence[object]]) -> None:
+    async def apply_batch(self, zone: Zone, operations: Mapping[str, Sequence[object]]) -> None:
         """Apply ``operations`` in one transaction."""
         path, action = f"/zones/{zone.id}/dns_records/batch", f"updating {zone.name}"
         body = await self.http.write("POST", path, action, operations, advice=_dns_advice(zone))

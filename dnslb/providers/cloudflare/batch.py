@@ -80,7 +80,7 @@ def patch_of(record: Record, **changes: object) -> Fields:
     return {"id": record.id, "name": record.name, "type": record.type, "ttl": record.ttl, **changes}
 
 
-def replace_text(edit: RRsetEdit, comment: str | None, batch: Operations) -> None:
+def replace_txt_records(edit: RRsetEdit, comment: str | None, batch: Operations) -> None:
     """Replace TXT records instead of patching them, so that conditions on their old ids fail."""
     batch.deletes += ({"id": api_record(record).id} for record in edit.present)
     new_fields = {"name": edit.key.name, "type": "TXT", "ttl": max(edit.ttl, TTL_S_MIN)}
@@ -146,7 +146,7 @@ class NameEdit:
                 name_ops.posts.append({"name": edit.key.name, "type": edit.key.rtype, **fields})
             else:
                 fields = self._fields(edit, value, _attributes(old))
-                name_ops.patches.append(patch_of(old, **_clearing(_attributes(old), fields)))
+                name_ops.patches.append(patch_of(old, **_with_removals(_attributes(old), fields)))
 
     def _shared_attributes(self) -> Fields:
         """Return the attributes that affect traffic, which a new record takes from its siblings."""
@@ -171,7 +171,7 @@ def _api_ttl(ttl: int, *, is_auto: bool) -> int:
     return ttl if ttl >= ENTERPRISE_TTL_S_MIN else TTL_S_MIN
 
 
-def _clearing(old: Fields, new: Fields) -> Fields:
+def _with_removals(old: Fields, new: Fields) -> Fields:
     """Return ``new`` plus the fields that remove the attributes which only ``old`` has."""
     empty_values = {"comment": "", "tags": [], "private_routing": False}
     fields = {key: value for key, value in empty_values.items() if key in old} | new

@@ -39,8 +39,8 @@ from dnslb.providers.hosted.provider import HostedProvider
 from dnslb.providers.hosted.zone_choice import (
     SIDE_CHECK_S_MAX,
     CacheByKey,
-    Candidate,
-    refreshing_zone,
+    CandidateZone,
+    refresh_on_error,
     unless_denied,
 )
 
@@ -49,7 +49,7 @@ log = logging.getLogger(__name__)
 RATE_LIMIT = RateLimit(1200, 300.0)
 OPERATIONS_MAX = 200
 """The maximum number of operations per batch on Cloudflare's Free plan; other plans allow more."""
-PROXY_NOTE = "dnslb: this zone uses the proxy"
+PROXY_COMMENT = "dnslb: this zone uses the proxy"
 """The comment that dnslb puts on the ownership marker of a zone with proxied records.
 
 It preserves that fact even if those records and dnslb's state are lost.
@@ -123,19 +123,19 @@ class CloudflareService:
             return (await self.zones.get(age_s_max)).get(name, ())
         return [await self._zone_cache.get(name, age_s_max, partial(self.api.zone, name, zone_id))]
 
-    async def candidates(self, name: str) -> list[Candidate]:
+    async def candidates(self, name: str) -> list[CandidateZone]:
         """Return the zones that could hold ``name``; of configured ones, only the longest match.
 
         Cloudflare activates a zone once it is delegated.
         """
         parent_zones = sorted((z for z in await self.zones.get(inf) if is_within(name, z)), key=len)
         return [
-            Candidate(api_zone.name, api_zone.id, is_undelegated=api_zone.status != "active")
+            CandidateZone(api_zone.name, api_zone.id, is_undelegated=api_zone.status != "active")
             for zone in (parent_zones[-1:] if self._zone_ids else parent_zones)
             for api_zone in await self.zones_named(zone)
         ]
 
-    async def records_to_choose(self, zone: Candidate) -> Sequence[ServiceRecord]:
+    async def records_for_zone_choice(self, zone: CandidateZone) -> Sequence[ServiceRecord]:
         """Return the zone's records as recently read; none if access is denied."""
 
         async def load() -> Listing | None:
@@ -171,7 +171,7 @@ class CloudflareService:
         return self._page_counts.get(zone, 1)
 
     async def _records(self, zone: Zone, filters: Mapping[str, str]) -> tuple[list[Record], int]:
-        async with refreshing_zone(partial(self.zones_named, zone.name)):
+        async with refresh_on_error(partial(self.zones_named, zone.name)):
             return await self.api.records(zone, filters)
 
     async def read_zone(self, zone: str) -> Listing:
@@ -209,7 +209,7 @@ class CloudflareService:
         for operations in (early_ops, main) if early_ops.body() else (main,):
             operations.patches += (batches.patch_of(batches.api_record(r)) for r in batch.condition)
             try:
-                async with refreshing_zone(partial(self.zones_named, zone.name)):
+                async with refresh_on_error(partial(self.zones_named, zone.name)):
                     await self._apply(zone, operations)
             except ProviderError as error:
                 if operations is early_ops or not early_ops.body():
@@ -223,13 +223,13 @@ class CloudflareService:
     async def _apply(self, zone: Zone, operations: batches.Operations) -> None:
         """Send one batch, and again without tags if the zone's plan no longer allows them."""
         try:
-            await self.api.batch(zone, operations.body())
+            await self.api.apply_batch(zone, operations.body())
         except ProviderRefusal as refusal:
             names = http_api.error_code_of(refusal) == TAGS_REFUSED_CODE and operations.drop_tags()
             if not names:
                 raise
             log.warning("writing the records of %s without tags: %s", ", ".join(names), refusal)
-            await self.api.batch(zone, operations.body())
+            await self.api.apply_batch(zone, operations.body())
 
     async def _operations(
         self, zone: Zone, batch: Batch
@@ -243,14 +243,14 @@ class CloudflareService:
                 continue
             is_marker = edit.key.name == marker_name(zone.name) and bool(edit.values)
             needs_proxy_note = is_marker and await self._uses_proxy(zone, batch)
-            batches.replace_text(edit, PROXY_NOTE if needs_proxy_note else None, main)
+            batches.replace_txt_records(edit, PROXY_COMMENT if needs_proxy_note else None, main)
         records: dict[str, list[Record]] = {name: [] for name in edits}
         for record in batch.contents.records:
             if record.name in records and record.rtype in MANAGED_RTYPES:
                 records[record.name].append(batches.api_record(record))
         unknown = [n for n in edits if not records[n] and any(e.proxied is None for e in edits[n])]
         if unknown and await self._uses_proxy(zone, batch):
-            blocker = _unknown_proxy_setting(unknown[0])
+            blocker = _unknown_proxy_blocker(unknown[0])
             raise WriteBlocked(blocker, f"nothing was written to {zone.name}: {blocker}")
         for name, name_edits in edits.items():
             batches.NameEdit(name_edits, records[name]).add_to(
@@ -263,7 +263,7 @@ class CloudflareService:
         one.
         """
         known_records = map(batches.api_record, batch.contents.records)
-        if any(record.proxied or record.comment == PROXY_NOTE for record in known_records):
+        if any(record.proxied or record.comment == PROXY_COMMENT for record in known_records):
             return True
         return bool(await self.api.sample(zone, {"proxied": "true"}))
 
@@ -271,7 +271,7 @@ class CloudflareService:
         await self.api.http.aclose()
 
 
-def _unknown_proxy_setting(name: str) -> Blocker:
+def _unknown_proxy_blocker(name: str) -> Blocker:
     return Blocker(
         f"dnslb will not create {name}, because it cannot tell whether the name should be "
         "proxied. The zone uses Cloudflare's proxy, so an unproxied record could expose an "
@@ -289,7 +289,7 @@ def _listing(records: Sequence[Record], calls: int) -> Listing:
     )
     return Listing(
         [batches.to_service_record(r, is_proxied=r.name in proxied_names) for r in records],
-        refused={
+        blockers={
             record.name: read_only_blocker
             for record in records
             if record.type in MANAGED_RTYPES and (record.meta or {}).get("read_only")
@@ -315,7 +315,7 @@ class CloudflareProvider(HostedProvider, features.PermissionCheck, features.Name
         if await super().find_zone(name) is None:
             return None
         zones = await self.service.candidates(name)
-        chosen_zone = await self._chooser.choose(name, zones, self.service.records_to_choose)
+        chosen_zone = await self._chooser.choose(name, zones, self.service.records_for_zone_choice)
         return chosen_zone[0].name
 
     async def read(
@@ -387,7 +387,7 @@ class CloudflareProvider(HostedProvider, features.PermissionCheck, features.Name
         """Test the write permission by deleting a record that cannot exist."""
         api_zone = await self.service.zone(zone)
         try:
-            await self.service.api.batch(api_zone, {"deletes": [{"id": "0" * 32}]})
+            await self.service.api.apply_batch(api_zone, {"deletes": [{"id": "0" * 32}]})
         except (ProviderConflict, ProviderRefusal) as error:
             if http_api.is_denied(error) or http_api.http_status_of(error) not in (400, 404):
                 raise

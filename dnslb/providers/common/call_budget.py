@@ -56,7 +56,7 @@ class CallBudget:
         self._limit = limit
         # When the most recent calls began, oldest first.
         self._calls_mono: deque[float] = deque(maxlen=limit.calls)
-        self._closed_until_mono = -math.inf
+        self._paused_until_mono = -math.inf
         # Each share has its own queue, so that a call overtakes those with a smaller share.
         self._queues = {share: trio.Lock() for share in (_ROUTINE_SHARE, _URGENT_SHARE, 1.0)}
 
@@ -84,10 +84,10 @@ class CallBudget:
 
     def close_for(self, seconds: float) -> None:
         """Allow no call for ``seconds``, because the service has throttled a request."""
-        self._closed_until_mono = max(self._closed_until_mono, mono_s() + seconds)
+        self._paused_until_mono = max(self._paused_until_mono, mono_s() + seconds)
 
     def _ready_mono(self, share: float) -> float:
         allowed_calls = math.ceil(self._limit.calls * share)
         if len(self._calls_mono) < allowed_calls:
-            return self._closed_until_mono
-        return max(self._closed_until_mono, self._calls_mono[-allowed_calls] + self._limit.window_s)
+            return self._paused_until_mono
+        return max(self._paused_until_mono, self._calls_mono[-allowed_calls] + self._limit.window_s)

@@ -19,11 +19,11 @@ from dnslb.net.clock import mono_s
 
 YIELD_S_MAX = 5.0
 """The longest time for which one job pauses for failovers, and one failover pauses other jobs."""
-_LINGER_S = 0.1
+_FAILOVER_GRACE_S = 0.1
 """How long other jobs stay paused after a failover's job, because its next job usually follows."""
 
 
-class Rank(IntEnum):
+class JobRank(IntEnum):
     """The kinds of jobs, in the order in which they start."""
 
     FAILOVER = 0
@@ -42,7 +42,7 @@ class JobQueue:
 
     def __init__(self, concurrency: float = math.inf) -> None:
         self._concurrency = concurrency
-        self._waiters: dict[Rank, dict[Turn, trio.Event]] = {rank: {} for rank in Rank}
+        self._waiters: dict[JobRank, dict[Turn, trio.Event]] = {rank: {} for rank in JobRank}
         self._failovers: set[Turn] = set()
         self._other_jobs: set[Turn] = set()
         self.reserved_until_mono = -math.inf
@@ -67,7 +67,7 @@ class JobQueue:
     def is_waiting(self, turn: Turn) -> bool:
         return turn in self._waiters[turn.rank]
 
-    def rerank(self, turn: Turn, rank: Rank) -> None:
+    def rerank(self, turn: Turn, rank: JobRank) -> None:
         """Change the rank of a turn, which may be idle, waiting or running."""
         if rank == turn.rank:
             return
@@ -81,8 +81,8 @@ class JobQueue:
 
     def _start_waiting(self) -> None:
         for rank, waiters in self._waiters.items():
-            running_jobs = self._failovers if rank is Rank.FAILOVER else self._other_jobs
-            limit = self._concurrency if rank is Rank.FAILOVER else max(1, self._concurrency - 1)
+            running_jobs = self._failovers if rank is JobRank.FAILOVER else self._other_jobs
+            limit = self._concurrency if rank is JobRank.FAILOVER else max(1, self._concurrency - 1)
             while waiters and len(running_jobs) < limit:
                 turn = next(iter(waiters))
                 waiters.pop(turn).set()
@@ -98,7 +98,7 @@ class JobQueue:
         """Free the turn's slot, and return whether it had one."""
         was_running = turn in self._failovers or turn in self._other_jobs
         if self._failovers == {turn}:
-            self.reserved_until_mono = mono_s() + _LINGER_S
+            self.reserved_until_mono = mono_s() + _FAILOVER_GRACE_S
             self.paused_jobs.unpark_all()
         self._failovers.discard(turn)
         self._other_jobs.discard(turn)
@@ -110,7 +110,7 @@ class Turn:
 
     def __init__(self, queue: JobQueue | None = None) -> None:
         self._queue = queue
-        self.rank = Rank.READ
+        self.rank = JobRank.READ
         self.is_displaced = False
         """Whether this write must send no more: it is cancelled, or a failover waits for it."""
         self.yield_until_mono = math.inf
@@ -118,7 +118,7 @@ class Turn:
 
     @property
     def is_failover(self) -> bool:
-        return self.rank is Rank.FAILOVER
+        return self.rank is JobRank.FAILOVER
 
     @property
     def must_yield(self) -> bool:

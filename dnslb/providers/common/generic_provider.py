@@ -248,7 +248,7 @@ class PlanWrite:
 
     def subset(self, keys: Collection[RRsetKey]) -> PlanWrite:
         """Return the write of only the changes of ``keys``."""
-        return PlanWrite(self._plan.part(keys), self.token, keeps_ttls=self._keeps_ttls)
+        return PlanWrite(self._plan.subset(keys), self.token, keeps_ttls=self._keeps_ttls)
 
     def edits(self, snapshot: ZoneSnapshot) -> Sequence[RRsetEdit]:
         self._check_marker(snapshot)
@@ -340,7 +340,7 @@ class PendingEdits(NamedTuple):
     edits: Sequence[RRsetEdit]
 
 
-def _removes_all(pending_edits: PendingEdits) -> bool:
+def _may_empty_zone(pending_edits: PendingEdits) -> bool:
     """Return whether the edits may leave the zone without any record."""
     removed_count = sum(len(edit.present) for edit in pending_edits.edits if not edit.values)
     return removed_count >= pending_edits.snapshot.contents.total > 0
@@ -421,7 +421,7 @@ class ZoneSession:
         try:
             await self._session.change(write.zone, pending.snapshot.contents, pending.edits)
         except PartlyWritten as error:
-            written_edits = [edit for edit in pending.edits if edit.key not in error.unwritten]
+            written_edits = [edit for edit in pending.edits if edit.key not in error.rrset_errors]
             if written_edits and isinstance(write, PlanWrite):
                 part = write.subset({edit.key for edit in written_edits})
                 error.receipt = await self._confirm(part, pending._replace(edits=written_edits))
@@ -430,7 +430,7 @@ class ZoneSession:
 
     async def _confirm(self, write: ZoneWrite, pending_edits: PendingEdits) -> WriteReceipt:
         zone = write.zone
-        if _removes_all(pending_edits):
+        if _may_empty_zone(pending_edits):
             self._nonempty_zones.discard(zone)
         try:
             new_snapshot = await self.read(zone, write.names)
@@ -462,7 +462,7 @@ class ZoneSession:
             )
 
 
-class ServiceProvider(features.Markers):
+class ServiceProvider(features.OwnershipMarkers):
     """Implements `dnslb.ports.Provider` on top of any `DnsService`.
 
     With ``ownership``, an ownership marker for ``owner_id`` is maintained in each zone. Raises

@@ -95,7 +95,7 @@ CONNECTIONS_MAX = 8
 ERROR_LENGTH_MAX = 200
 DETAIL_LENGTH_MAX = 400
 RETRY_AFTER_S_MAX = 300.0
-RENEW_S_MAX = 5.0
+CREDENTIAL_RELOAD_S_MAX = 5.0
 """The longest wait for credentials to be reloaded after they were rejected."""
 THROTTLE_PAUSES_S = (0.25, 0.5, 1.0)
 """The longest pause before each repetition of a throttled request, unless Retry-After is given."""
@@ -111,7 +111,7 @@ class Authorization(NamedTuple):
     """The request's signature. It is redacted like the secrets, but differs for each request."""
 
     @property
-    def hidden(self) -> tuple[str, ...]:
+    def redactions(self) -> tuple[str, ...]:
         """All texts that must be redacted."""
         return (*self.secrets, self.signature)
 
@@ -213,7 +213,7 @@ class HttpApi:
         self._url = url
         self._credentials = credentials
         self._media_type = media_type
-        self._renew = renew
+        self._renew_credentials = renew
         # A reload that hangs keeps its thread, and must not use up those of the whole process.
         self._reload_limiter = trio.CapacityLimiter(2)
         self._diagnose = diagnose
@@ -300,9 +300,9 @@ class HttpApi:
         self, method: str, url: str, body: bytes | None, auth: Authorization
     ) -> bool:
         """Reload the credentials, and return whether they now differ from ``auth``."""
-        with trio.move_on_after(RENEW_S_MAX):
+        with trio.move_on_after(CREDENTIAL_RELOAD_S_MAX):
             await trio.to_thread.run_sync(
-                self._renew, abandon_on_cancel=True, limiter=self._reload_limiter
+                self._renew_credentials, abandon_on_cancel=True, limiter=self._reload_limiter
             )
         # Compare the secrets, because a concurrent request may have reloaded them first.
         return (await self._authorize(method, url, body or b"")).secrets != auth.secrets
@@ -318,7 +318,7 @@ class HttpApi:
             return await send_request(
                 client,
                 client.build_request(method, url, headers=headers, content=body),
-                HttpDumpFormatter(auth.hidden),
+                HttpDumpFormatter(auth.redactions),
                 self._dump,
                 s_max=READ_S_MAX if body is None else WRITE_S_MAX,
                 bytes_max=BODY_BYTES_MAX,
@@ -336,7 +336,7 @@ class HttpApi:
                 ) from error
             reason = str(error)
             peer_closed = (
-                error.was_sent and error.partial is None and not isinstance(error, ResponseTimeout)
+                error.was_sent and error.response is None and not isinstance(error, ResponseTimeout)
             )
             if peer_closed and self._hang_up_advice:
                 reason += f"; {self._hang_up_advice}"
@@ -383,7 +383,7 @@ class HttpApi:
         message = f"{self._description} returned HTTP {response.status} while {action}"
         length_max = DETAIL_LENGTH_MAX if found.detail else ERROR_LENGTH_MAX
         # Redact before truncating: a secret that is cut in half would no longer be recognized.
-        text = Scrubber(auth.hidden)(found.detail or response.body.decode(errors="replace"))
+        text = Scrubber(auth.redactions)(found.detail or response.body.decode(errors="replace"))
         if not found.detail and text.lstrip()[:14].lower().startswith(("<!doctype html", "<html")):
             message += " (the response is an HTML page, not an API response)"
         elif not (found.advice and _repeats_status(text, response.status)):

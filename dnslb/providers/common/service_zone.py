@@ -27,7 +27,7 @@ from dnslb.providers.common.cname import (
 )
 from dnslb.providers.common.readiness_trial import block_names, refused_changes, trial_withdrawal
 
-VALUE_SHOWN_MAX = 60
+VALUE_EXCERPT_MAX = 60
 _ALIASES = frozenset({"ALIAS", "LUA", "PROCEED", "PROCEED_MUC", "URLFWD"})
 """Vendor-specific record types that take a name's addresses from elsewhere."""
 
@@ -163,7 +163,7 @@ class ZoneSnapshot:
         address = address_of(record.value, key.rtype)
         if address is None:
             self.refused[key.name] = Blocker(
-                f"{key} has the invalid address {record.value[:VALUE_SHOWN_MAX]!r} "
+                f"{key} has the invalid address {record.value[:VALUE_EXCERPT_MAX]!r} "
                 f"at {self._service}",
                 "correct the record manually",
             )

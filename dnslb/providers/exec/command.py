@@ -15,7 +15,7 @@ from dnslb.net.system.subprocesses import (
     STDERR_BYTES_MAX,
     CapturedOutput,
     capture_command,
-    without_secrets,
+    safe_environment,
 )
 from dnslb.providers.common.redaction import Scrubber
 
@@ -37,7 +37,7 @@ class DnsCommand:
         secrets: Callable[[], Iterable[str]] = tuple,
     ) -> None:
         self._argv = shlex.split(command)
-        self._variables = variables
+        self._env_variables = variables
         self._secrets = secrets
 
     def scrub(self, text: str, *, is_cut: bool = False) -> str:
@@ -55,11 +55,11 @@ class DnsCommand:
                 raise ProviderRefusal(
                     f"exec-command was not run, because it could take {argument!r} for an option"
                 )
-        if unset_names := [name for name in self._variables if name not in os.environ]:
+        if unset_names := [name for name in self._env_variables if name not in os.environ]:
             raise ProviderRefusal(
                 f"exec-environment lists {', '.join(unset_names)}, which dnslb's environment lacks"
             )
-        environment = without_secrets(os.environ) | {n: os.environ[n] for n in self._variables}
+        environment = safe_environment(os.environ) | {n: os.environ[n] for n in self._env_variables}
         argv, is_set = [*self._argv, *arguments], "set" in arguments[:1]
         try:
             return await capture_command(

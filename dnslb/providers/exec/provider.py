@@ -30,7 +30,7 @@ from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord, ZoneCo
 from dnslb.providers.exec.command import CALL_S_MAX, OUTPUT_BYTES_MAX, DnsCommand
 from dnslb.providers.exec.output import parse_records, without_records
 
-BATCH_MAX = 10
+BATCH_SIZE_MAX = 10
 """The maximum number of changes per write. Each is one call, and all share the write timeout."""
 NAMES_PER_CALL_MAX = 500
 PARALLEL_MAX = 8
@@ -51,7 +51,7 @@ class ExecProvider(ServiceProvider):
         clock: Clock | None = None,
     ) -> None:
         capabilities = Capabilities(
-            batch_max=BATCH_MAX, zones_at_once=PARALLEL_MAX, write_s_max=CALL_S_MAX
+            batch_max=BATCH_SIZE_MAX, zones_at_once=PARALLEL_MAX, write_s_max=CALL_S_MAX
         )
         service = ExecService(command, zones, ownership=ownership)
         super().__init__(service, owner_id, capabilities, ownership=ownership, clock=clock)
@@ -84,7 +84,7 @@ class ExecSession:
 
     command: DnsCommand
     zones: Collection[str]
-    ownership: bool
+    uses_marker: bool
     slots: trio.Semaphore
     accepted_edits: list[tuple[RRsetEdit, str]] = field(default_factory=list)
     """Each edit whose ``set`` exited with 0, and the quote of its output."""
@@ -94,7 +94,7 @@ class ExecSession:
             raise ProviderRefusal(f"{zone} is not listed in exec-zones")
         plain = set(names) - {marker_name(zone)}
         query_names = plain.union(*(wildcards_above(name, zone) for name in plain))
-        if self.ownership:
+        if self.uses_marker:
             query_names.add(marker_name(zone))
         sorted_names = sorted(query_names)
         records: list[ServiceRecord] = []

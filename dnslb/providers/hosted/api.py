@@ -18,7 +18,7 @@ class Listing:
     records: Sequence[ServiceRecord]
     complete_names: frozenset[str] = frozenset()
     """Other names for which `HostedApi.read_name` happened to return all records."""
-    refused: Mapping[str, Blocker] = field(default_factory=dict)
+    blockers: Mapping[str, Blocker] = field(default_factory=dict)
     """Names that cannot be written for a service-specific reason."""
     proxied: frozenset[str] = frozenset()
     """The names whose traffic the service proxies; see `ZoneReading.proxied`."""

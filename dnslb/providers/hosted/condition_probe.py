@@ -8,7 +8,7 @@ change only the TTL of the canary's A record.
 from __future__ import annotations
 
 from dnslb.errors import ProviderConflict, ProviderRefusal
-from dnslb.model.dns.readiness import ConditionResult
+from dnslb.model.dns.readiness import ConditionalWriteResult
 from dnslb.model.dns.records import RRsetKey
 from dnslb.providers.common.http_api import is_denied
 from dnslb.providers.common.service_zone import RRsetEdit, ZoneContents
@@ -29,7 +29,7 @@ class BatchConditionProbe:
     def __init__(self, api: HostedApi) -> None:
         self._api = api
 
-    async def run(self, zone: str, name: str) -> ConditionResult:
+    async def run(self, zone: str, name: str) -> ConditionalWriteResult:
         service = self._api.name
         contents = await self._read(zone, name)
         if text_records(contents, name):
@@ -40,7 +40,7 @@ class BatchConditionProbe:
         except (ProviderConflict, ProviderRefusal) as error:
             if is_denied(error):
                 raise
-            return ConditionResult(
+            return ConditionalWriteResult(
                 "unsupported",
                 f"{service} does not support conditional updates, so dnslb sends unconditional "
                 f"ones. {_FALLBACK_NOTE}. The valid test update was rejected: {error}",
@@ -52,12 +52,12 @@ class BatchConditionProbe:
             if is_denied(error):
                 raise
             if _address_edit(name, await self._read(zone, name)) == _address_edit(name, current):
-                return ConditionResult(
+                return ConditionalWriteResult(
                     "holds",
                     f"{service} itself also refused a stale write; this protection is best effort, "
                     "so dnslb still reports the provider as unfenced",
                 )
-        return ConditionResult(
+        return ConditionalWriteResult(
             "ignored",
             f"{service} does not enforce conditional updates: it applied a test update based on an "
             f"outdated ownership marker, so it does not stop a former leader. {_FALLBACK_NOTE}",

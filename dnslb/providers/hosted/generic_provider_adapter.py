@@ -69,8 +69,8 @@ class HostedZone:
         except (ProviderConflict, ProviderRefusal) as rejection:
             if is_denied(rejection):
                 raise
-            now, _ = await self.reader.read_some({name}, {name})
-            if _identities(text_records(now, name)) != _identities(condition):
+            now, _ = await self.reader.read_with_cache({name}, {name})
+            if _comparable_records(text_records(now, name)) != _comparable_records(condition):
                 raise ProviderConflict(
                     f"another writer changed the ownership marker of {self._zone} after dnslb had "
                     "read it, so nothing was written"
@@ -104,7 +104,7 @@ class HostedZone:
         await self._api.send(replace(batch, condition=()))
 
 
-def _identities(records: Sequence[ServiceRecord]) -> list[tuple[ServiceRecord, object]]:
+def _comparable_records(records: Sequence[ServiceRecord]) -> list[tuple[ServiceRecord, object]]:
     """Return ``records`` in a form for exact comparison, including the service's raw fields."""
     sorted_records = sorted(records, key=lambda record: (record.name, record.rtype, record.value))
     return [(record, record.raw) for record in sorted_records]
@@ -155,7 +155,7 @@ class HostedSession:
                 required_names.clear()
             if not self._has_written or not hosted_zone.accepts_condition:
                 required_names.add(marker_name(zone))
-            contents, calls = await hosted_zone.reader.read_some(names, required_names)
+            contents, calls = await hosted_zone.reader.read_with_cache(names, required_names)
         self.calls += calls
         return contents
 
@@ -203,9 +203,9 @@ class HostedSession:
         if not (is_collision or isinstance(error, ProviderRefusal)) or is_denied(error):
             return
         names = {marker_name(zone), *(edit.key.name for edit in edits)}
-        now, _ = await self._service.zone(zone).reader.read_some(names, names)
+        now, _ = await self._service.zone(zone).reader.read_with_cache(names, names)
         old_records = [record for record in contents.records if record.name in names]
-        is_outdated = _identities(now.records) != _identities(old_records)
+        is_outdated = _comparable_records(now.records) != _comparable_records(old_records)
         if is_collision and not is_outdated:
             raise ProviderRefusal(str(error)) from error
         if is_outdated and not is_collision:

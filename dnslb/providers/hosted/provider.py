@@ -37,7 +37,7 @@ from dnslb.providers.hosted.zone_choice import ZoneChooser
 
 log = logging.getLogger(__name__)
 
-PAUSE_S = 0.1
+WRITE_PAUSE_S_MIN = 0.1
 """The shortest pause between two writes to one zone."""
 UNCONDITIONAL_WRITES = Kind.UNCONDITIONAL_WRITES
 """The kind of the alert for a zone in which the service rejects the ownership marker condition."""
@@ -70,7 +70,7 @@ class HostedProvider(
             calls_per_s=limit.calls / limit.window_s,
             write_s_max=http_api.WRITE_S_MAX,
             verifiable=True,
-            pause_s=PAUSE_S,
+            pause_s=WRITE_PAUSE_S_MIN,
             call_limits=CallLimits((limit,)),
         )
         self.hosted = HostedService(api)
@@ -118,7 +118,7 @@ class HostedProvider(
         await super().write(write)
         hosted_zone = self.hosted.zone(write.zone)
         hosted_zone.accepts_condition = None
-        contents, _ = await hosted_zone.reader.read_some({marker_name(write.zone)}, ())
+        contents, _ = await hosted_zone.reader.read_with_cache({marker_name(write.zone)}, ())
         try:
             await hosted_zone.try_condition(contents)
         except (ProviderTemporary, ProviderRefusal, OutcomeUnknown) as error:

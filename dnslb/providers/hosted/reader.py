@@ -41,7 +41,7 @@ class _Fetched:
     def add(self, listing: Listing, complete_names: Iterable[str]) -> None:
         records_by_name = {
             name: _NameRecords(
-                [], listing.refused.get(name), name in listing.proxied, listing.allows_proxied_apex
+                [], listing.blockers.get(name), name in listing.proxied, listing.allows_proxied_apex
             )
             for name in complete_names
         }
@@ -83,7 +83,7 @@ class HostedReader:
             contents = replace(contents, wildcards=wildcards)
         return contents, results.calls
 
-    async def read_some(
+    async def read_with_cache(
         self, names: Collection[str], required: Collection[str]
     ) -> tuple[ZoneContents, int]:
         """Return the records of ``names``, from the cache where possible.

@@ -48,7 +48,7 @@ class CacheByKey(Generic[T]):
 
 
 @asynccontextmanager
-async def refreshing_zone(look_up: Callable[[float], Awaitable[object]]) -> AsyncIterator[None]:
+async def refresh_on_error(look_up: Callable[[float], Awaitable[object]]) -> AsyncIterator[None]:
     """Call ``look_up`` with a maximum cache age if a request is denied or finds no zone.
 
     The next attempt then finds a zone that was recreated with a new id.
@@ -74,7 +74,7 @@ async def unless_denied(request: Awaitable[T]) -> T | None:
         return None
 
 
-class Candidate(NamedTuple):
+class CandidateZone(NamedTuple):
     """A zone that could hold a name."""
 
     name: str
@@ -84,17 +84,17 @@ class Candidate(NamedTuple):
     """Whether the zone is public, but known not to be delegated to."""
 
 
-def _without_delegating_parents(zones: Sequence[Candidate]) -> list[Candidate]:
+def _without_delegating_parents(zones: Sequence[CandidateZone]) -> list[CandidateZone]:
     """Drop the public zones above a delegated one, because they do not serve its names."""
     min_len = max((len(z.name) for z in zones if not (z.is_private or z.is_undelegated)), default=0)
     return [z for z in zones if z.is_private or len(z.name) >= min_len]
 
 
-def _served(zones: Sequence[Candidate]) -> list[Candidate]:
+def _served(zones: Sequence[CandidateZone]) -> list[CandidateZone]:
     return [z for z in zones if not z.is_undelegated]
 
 
-def _longest_served(zones: Sequence[Candidate]) -> list[Candidate]:
+def _longest_served_zones(zones: Sequence[CandidateZone]) -> list[CandidateZone]:
     zones = _served(zones) or zones
     max_length = max(len(z.name) for z in zones)
     return [z for z in zones if len(z.name) == max_length]
@@ -125,10 +125,10 @@ class ZoneChooser:
     async def choose(
         self,
         name: str,
-        zones: Sequence[Candidate],
-        read: Callable[[Candidate], Awaitable[Sequence[ServiceRecord]]],
+        zones: Sequence[CandidateZone],
+        read: Callable[[CandidateZone], Awaitable[Sequence[ServiceRecord]]],
         endpoints: Collection[str] = (),
-    ) -> list[Candidate]:
+    ) -> list[CandidateZone]:
         """Return the zone for ``name``, or several if nothing tells them apart.
 
         ``read`` returns a zone's records at the name and at the ownership marker, and possibly
@@ -142,16 +142,16 @@ class ZoneChooser:
         if len(zones) == 1:
             return zones
         records = {zone: await read(zone) for zone in zones}
-        marker_zones = [z for z in zones if self._marker_lists(name, z.name, records[z])]
+        marker_zones = [z for z in zones if self._marker_lists_name(name, z.name, records[z])]
         addresses = {zone: _addresses(name, records[zone]) for zone in zones}
         zones_with_addresses = [z for z in zones if addresses[z]]
         matching = [z for z in zones if not addresses[z].isdisjoint(map(_normalize, endpoints))]
         for preferred_zones in (marker_zones, zones_with_addresses, matching):
             if len(preferred_zones) == 1:
                 return preferred_zones
-        return _served(matching) or _served(zones_with_addresses) or _longest_served(zones)
+        return _served(matching) or _served(zones_with_addresses) or _longest_served_zones(zones)
 
-    def _marker_lists(self, name: str, zone: str, records: Iterable[ServiceRecord]) -> bool:
+    def _marker_lists_name(self, name: str, zone: str, records: Iterable[ServiceRecord]) -> bool:
         """Return whether the zone's ownership marker is ours and lists ``name`` as managed."""
         key = (marker_name(zone), "TXT")
         texts = [one.value.strip('"') for one in records if (one.name, one.rtype) == key]

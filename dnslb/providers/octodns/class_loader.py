@@ -22,7 +22,7 @@ from dnslb.providers.common.redaction import Scrubber
 from dnslb.providers.octodns.http_trace import HttpTrace
 from dnslb.providers.octodns.worker_protocol import Kind, TaskFailure
 
-DETAIL_MAX = 65_536
+DETAIL_LENGTH_MAX = 65_536
 """The maximum length of a third-party error text. It is shortened further after redaction."""
 
 _CAUSES_MAX = 10
@@ -114,7 +114,7 @@ def _text(error: BaseException) -> str:
         text = _root_cause(error) if isinstance(error, OSError) else str(error)
     except Exception:  # noqa: BLE001 - an exception that cannot even be shown still has a type
         text = ""
-    return f"{type(error).__name__}: {text}"[:DETAIL_MAX].removesuffix(": ")
+    return f"{type(error).__name__}: {text}"[:DETAIL_LENGTH_MAX].removesuffix(": ")
 
 
 def load_class(name: str) -> Any:
@@ -169,7 +169,7 @@ def short_name(kind: type) -> str:
     return f"{kind.__module__.partition('.')[0]}.{kind.__qualname__}"
 
 
-def construct(kind: Any, name: str, instance_id: str, settings: Mapping[str, Any]) -> Any:
+def create_provider(kind: Any, name: str, instance_id: str, settings: Mapping[str, Any]) -> Any:
     """Instantiate the provider class ``kind`` with ``settings``.
 
     Raises `ProviderClassError`, of kind "refused" if the constructor rejects the settings.
@@ -201,7 +201,7 @@ def _install_command(package: str) -> str:
     return f"{shlex.quote(sys.executable)} -m pip install 'dnslb[octodns]'{extra_package}"
 
 
-GUESSED_LENGTH_MIN = 4
+SECRET_LENGTH_MIN = 4
 """The minimum length of a setting's value for it to be redacted as a possible secret.
 
 Shorter values, such as the region "us", are left visible.
@@ -223,7 +223,7 @@ class SecretScrubber(Scrubber):
 
     def __init__(self, secrets: Iterable[str], settings: Mapping[str, object]) -> None:
         guessed_secrets = (
-            text for text in _possible_secrets(settings, "") if len(text) >= GUESSED_LENGTH_MIN
+            text for text in _possible_secrets(settings, "") if len(text) >= SECRET_LENGTH_MIN
         )
         super().__init__({*secrets, *guessed_secrets})
 

@@ -18,7 +18,7 @@ from dnslb.providers.common.service_zone import RRsetEdit
 from dnslb.providers.octodns.adapters.adapter import Adapter
 from dnslb.providers.octodns.zone_conversion import absolute_name, relative_name, values_of
 
-THRESHOLDS = ("update_pcent_threshold", "delete_pcent_threshold")
+THRESHOLD_SETTINGS = ("update_pcent_threshold", "delete_pcent_threshold")
 """The octoDNS settings that limit the share of a zone's RRsets one plan may update or delete.
 
 The default of 30% would block failovers that the withdrawal limit allows, so only explicit values
@@ -43,7 +43,7 @@ class ZonePlanner:
         self._zone = zone
         self._populated_zone = populated_zone
         self._settings = settings
-        self._ownership = ownership
+        self._uses_marker = ownership
 
     @property
     def blocker(self) -> Blocker | None:
@@ -55,7 +55,7 @@ class ZonePlanner:
                 "apply_disabled is set, so the octoDNS provider writes nothing",
                 "remove apply_disabled from [octodns]",
             )
-        if self._ownership and "TXT" not in self._instance.SUPPORTS:
+        if self._uses_marker and "TXT" not in self._instance.SUPPORTS:
             return Blocker(
                 "the octoDNS provider cannot store the ownership marker, which is a TXT record",
                 "set dnslb-ownership = false in [octodns]",
@@ -131,14 +131,14 @@ class ZonePlanner:
     def _checked_plan(self, existing_zone: Any, desired_zone: Any, changes: Iterable[Any]) -> Any:
         from octodns.provider.plan import Plan, UnsafePlan  # noqa: PLC0415 - lazy, as above
 
-        thresholds = {key: self._settings.get(key, 1.0) for key in THRESHOLDS}
+        thresholds = {key: self._settings.get(key, 1.0) for key in THRESHOLD_SETTINGS}
         # Pass exists=True whatever the provider class reported, so that it never tries to create
         # the zone.
         plan = Plan(existing_zone, desired_zone, list(changes), True, **thresholds)
         try:
             plan.raise_if_unsafe()
         except UnsafePlan as error:
-            keys = " and ".join(key for key in THRESHOLDS if key in self._settings)
+            keys = " and ".join(key for key in THRESHOLD_SETTINGS if key in self._settings)
             cause = (
                 "octoDNS rejects the update as unsafe because it changes too many records at once "
                 f"({error})"

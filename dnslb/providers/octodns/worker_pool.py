@@ -35,7 +35,7 @@ from dnslb.providers.octodns.worker_protocol import (
     TaskFailure,
     TaskRequest,
     TaskResult,
-    from_line,
+    decode_line,
     to_line,
 )
 
@@ -47,12 +47,12 @@ CANCEL_GRACE_S = 2.0
 Interrupting it could leave the zone half updated, and the next leader waits longer than this before
 it reads.
 """
-EXIT_S_MAX = 1.0
+EXIT_TIMEOUT_S = 1.0
 """How long to wait for the exit code of a worker that has closed its output."""
 CLOSE_S_MAX = 1.0
 STDERR_BYTES_MAX = 16_384
 STDERR_SHOWN_MAX = 300
-DETAIL_SHOWN_MAX = 500
+DETAIL_EXCERPT_MAX = 500
 
 _ERRORS: dict[Kind, type[ProviderError]] = {
     "refused": ProviderRefusal,
@@ -130,7 +130,7 @@ class Worker:
         if line is None:
             raise failure(outcome)
         try:
-            result: object = from_line(line, TaskResult)
+            result: object = decode_line(line, TaskResult)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise failure("sent an invalid response") from error
         if isinstance(result, TaskFailure):
@@ -200,7 +200,7 @@ class Worker:
     async def _describe_exit(self) -> str:
         if len(self._receive_buffer) > LINE_BYTES_MAX:
             return "sent a response that exceeds the size limit"
-        with trio.move_on_after(EXIT_S_MAX):
+        with trio.move_on_after(EXIT_TIMEOUT_S):
             code = await self._process.wait()
             await self._stderr_closed.wait()
             if code == -signal.SIGALRM:
@@ -219,9 +219,9 @@ class Worker:
 
 
 def to_error(failure: TaskFailure, scrub: SecretScrubber) -> ProviderError:
-    sentence = to_single_line(scrub(failure.sentence), 2 * DETAIL_SHOWN_MAX)
+    sentence = to_single_line(scrub(failure.sentence), 2 * DETAIL_EXCERPT_MAX)
     if failure.detail:
-        detail = to_single_line(scrub(failure.detail), DETAIL_SHOWN_MAX).rstrip(".")
+        detail = to_single_line(scrub(failure.detail), DETAIL_EXCERPT_MAX).rstrip(".")
         sentence = f"{sentence.rstrip('.')}: {detail}"
     if failure.kind == "temporary":
         return ProviderTemporary(sentence, failure.retry_after_s)

@@ -161,7 +161,7 @@ def to_line(message: object) -> bytes:
     return msgspec.json.encode(message) + b"\n"
 
 
-def from_line(line: bytes, kind: type[M] | Any) -> M:
+def decode_line(line: bytes, kind: type[M] | Any) -> M:
     """Decode one protocol line as ``kind``. Raises `msgspec.DecodeError` if it is invalid."""
     message: M = msgspec.json.decode(line, type=kind)
     return message

@@ -32,7 +32,7 @@ from dnslb.providers.powerdns.api import (
     normalize_name,
 )
 from dnslb.providers.powerdns.reader import PowerDnsZoneReader
-from dnslb.providers.powerdns.readiness import check_zone, find_in_variants
+from dnslb.providers.powerdns.readiness import check_zone, variant_blockers
 
 # Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.providers.powerdns")
@@ -139,7 +139,7 @@ class PowerDnsService:
         """Return the RRsets that cannot fail over for some clients, because a PowerDNS view serves
         them from a variant of the zone that dnslb does not write.
         """
-        return await find_in_variants(self._api, zone, [edit.key for edit in edits])
+        return await variant_blockers(self._api, zone, [edit.key for edit in edits])
 
     async def prepare_edits(
         self, zone: str, contents: ZoneContents, edits: Sequence[RRsetEdit]

@@ -97,7 +97,7 @@ async def _check_signing(api: PowerDnsApi, zone: ApiZone, settings_age_s_max: fl
         )
 
 
-async def find_in_variants(
+async def variant_blockers(
     api: PowerDnsApi, zone: str, keys: Collection[RRsetKey]
 ) -> dict[RRsetKey, Blocker]:
     """Return a blocker for each of ``keys`` that a zone variant (PowerDNS 5 views) overrides."""

@@ -78,7 +78,7 @@ def _children(parent: Xml.Element, tag: str) -> list[Xml.Element]:
     return list(element)
 
 
-def _next_page(page: Xml.Element, tags: Mapping[str, str]) -> dict[str, str]:
+def _next_page_query(page: Xml.Element, tags: Mapping[str, str]) -> dict[str, str]:
     """Return the query for the page after ``page``; empty after the last page.
 
     ``tags`` maps each query parameter to its XML element. The first one is required.
@@ -109,7 +109,7 @@ def parse_zones(body: bytes) -> tuple[list[HostedZone], dict[str, str]]:
     """Parse a page of ListHostedZones into its zones and the query for the next page."""
     page = parse(body, "ListHostedZonesResponse")
     zones = [_zone(element) for element in _children(page, "HostedZones")]
-    return zones, _next_page(page, {"marker": "NextMarker"})
+    return zones, _next_page_query(page, {"marker": "NextMarker"})
 
 
 def parse_record_sets(body: bytes) -> tuple[list[RecordSet], dict[str, str]]:
@@ -117,7 +117,7 @@ def parse_record_sets(body: bytes) -> tuple[list[RecordSet], dict[str, str]]:
     page = parse(body, "ListResourceRecordSetsResponse")
     record_sets = [_record_set(element) for element in _children(page, "ResourceRecordSets")]
     tags = {key: f"NextRecord{key.title()}" for key in ("name", "type", "identifier")}
-    return record_sets, _next_page(page, tags)
+    return record_sets, _next_page_query(page, tags)
 
 
 def _record_set(element: Xml.Element) -> RecordSet:

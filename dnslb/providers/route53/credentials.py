@@ -22,10 +22,10 @@ from dnslb.providers.route53.signing_region import signing_region
 
 log = logging.getLogger(__name__)
 
-FETCH_S_MAX = 15.0
+FETCH_TIMEOUT_S = 15.0
 REFRESH_S_MAX = 1.0
 """The longest wait for new credentials while the current ones are still valid."""
-VALID_S_MIN = 10
+VALIDITY_S_MIN = 10
 """Credentials that expire sooner than this count as expired."""
 THREADS_MAX = 4
 """The most threads that may wait for credentials, so that a hanging source cannot use up all."""
@@ -60,7 +60,7 @@ class _IssuedCredentials(NamedTuple):
     def is_valid(self) -> bool:
         """Whether the credentials have not expired. Static credentials never do."""
         return not (
-            hasattr(self.source, "refresh_needed") and self.source.refresh_needed(VALID_S_MIN)
+            hasattr(self.source, "refresh_needed") and self.source.refresh_needed(VALIDITY_S_MIN)
         )
 
 
@@ -144,13 +144,13 @@ class AwsCredentials:
         if self._credentials is not None and self._credentials.is_valid:
             await self._refresh()
             return self._credentials
-        with trio.move_on_after(FETCH_S_MAX):
+        with trio.move_on_after(FETCH_TIMEOUT_S):
             if self._credentials is not None:
                 return await self._fetch_in_thread()
             async with self._first_lookup_lock:  # Concurrent first requests share one search.
                 return await self._fetch_in_thread()
         raise ProviderTemporary(
-            f"getting AWS credentials took longer than {FETCH_S_MAX:g} s, so Route 53 was not "
+            f"getting AWS credentials took longer than {FETCH_TIMEOUT_S:g} s, so Route 53 was not "
             "contacted; check this machine's access to AWS STS or the metadata service"
         )
 

@@ -31,7 +31,7 @@ from dnslb.providers.common.readiness_trial import block_names
 from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord
 from dnslb.providers.hosted.api import Batch, Listing
 from dnslb.providers.hosted.provider import HostedProvider
-from dnslb.providers.hosted.zone_choice import SIDE_CHECK_S_MAX, Candidate, refreshing_zone
+from dnslb.providers.hosted.zone_choice import SIDE_CHECK_S_MAX, CandidateZone, refresh_on_error
 from dnslb.providers.route53 import codec
 from dnslb.providers.route53.codec import RecordSet
 from dnslb.providers.route53.credentials import AwsCredentials
@@ -127,14 +127,14 @@ class Route53Api(HostedZones):
 
     def batch_share(self, edit: RRsetEdit) -> float:
         values = [
-            value for rrset in (*_as_read(edit.present), *_wanted(edit)) for value in rrset.values
+            value for rrset in (*_as_read(edit.present), *_new_sets(edit)) for value in rrset.values
         ]
         return max(len(values) / BATCH_VALUES_MAX, sum(map(len, values)) / BATCH_CHARACTERS_MAX)
 
     async def send(self, batch: Batch) -> None:
         # Delete first, because a CNAME and addresses must not meet at one name.
         old = [rrset for edit in batch.edits for rrset in _as_read(edit.present)]
-        new = [rrset for edit in batch.edits for rrset in _wanted(edit)]
+        new = [rrset for edit in batch.edits for rrset in _new_sets(edit)]
         guards = _as_read(batch.condition)
         await self._change(batch.zone, f"updating {batch.zone}", [*guards, *old], [*guards, *new])
 
@@ -152,7 +152,7 @@ class Route53Api(HostedZones):
         advice = iam_advice("ChangeResourceRecordSets", resource)
         changes = [*(("DELETE", one) for one in deletions), *(("CREATE", one) for one in creations)]
         path = f"/2013-04-01/hostedzone/{zone_id}/rrset/"
-        async with refreshing_zone(partial(self.zones_named, zone)):
+        async with refresh_on_error(partial(self.zones_named, zone)):
             body = await self._http.call(
                 "POST", path, action, codec.change_batch(changes), advice=advice
             )
@@ -185,13 +185,13 @@ def _as_read(records: Iterable[ServiceRecord]) -> list[RecordSet]:
     return list(dict.fromkeys(r.raw for r in records if isinstance(r.raw, RecordSet)))
 
 
-def _wanted(edit: RRsetEdit) -> list[RecordSet]:
+def _new_sets(edit: RRsetEdit) -> list[RecordSet]:
     """Return the record set that ``edit`` creates; none if it only deletes."""
     values = tuple(f'"{value}"' if edit.key.rtype == "TXT" else value for value in edit.values)
     return [RecordSet(*edit.key, edit.ttl, values)] if values else []
 
 
-def _describe(zone: Candidate) -> str:
+def _describe(zone: CandidateZone) -> str:
     return f"{zone.name} ({zone.id}, {'private' if zone.is_private else 'public'})"
 
 
@@ -222,13 +222,13 @@ class Route53Provider(
             return (await api.hosted_zone(longest_zone)).name
         enclosing_zones = {zone.id: zone for zone in await api.enclosing_zones(name)}
         zones = [
-            Candidate(zone.name, zone.id, zone.is_private, await api.is_undelegated(zone))
+            CandidateZone(zone.name, zone.id, zone.is_private, await api.is_undelegated(zone))
             for zone in enclosing_zones.values()
         ]
         chosen = await self._chooser.choose(
             name,
             zones,
-            lambda candidate: api.records_to_choose(enclosing_zones[candidate.id], name),
+            lambda candidate: api.records_for_zone_choice(enclosing_zones[candidate.id], name),
             self._endpoints.get(name, ()),
         )
         if len({candidate.name for candidate in chosen}) > 1:

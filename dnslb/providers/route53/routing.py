@@ -6,7 +6,7 @@ from collections.abc import Collection
 
 from dnslb.model.dns.readiness import Blocker
 
-_FEATURES = {
+_ROUTING_FEATURES = {
     "TrafficPolicyInstanceId": "a traffic policy",
     "Weight": "weighted routing",
     "MultiValueAnswer": "multivalue answer routing",
@@ -27,7 +27,7 @@ def routing_blocker(name: str, rtype: str, special: Collection[str]) -> Blocker 
     """
     if not special or rtype not in ("A", "AAAA", "CNAME"):
         return None
-    features = (feature for field, feature in _FEATURES.items() if field in special)
+    features = (feature for field, feature in _ROUTING_FEATURES.items() if field in special)
     return Blocker(
         f"{name} {rtype} uses {next(features, ', '.join(sorted(special)))}, and dnslb manages only "
         "Route 53 record sets with simple routing",

@@ -19,7 +19,7 @@ from dnslb.providers.hosted.api import Listing
 from dnslb.providers.hosted.zone_choice import (
     DENIED_AGE_S_MAX,
     CacheByKey,
-    refreshing_zone,
+    refresh_on_error,
     unless_denied,
 )
 from dnslb.providers.route53 import codec
@@ -177,7 +177,7 @@ class HostedZones:
 
         return await self._record_cache.get((zone.id, only_name), ZONE_MISS_AGE_S_MAX, load)
 
-    async def records_to_choose(self, zone: HostedZone, name: str) -> Sequence[ServiceRecord]:
+    async def records_for_zone_choice(self, zone: HostedZone, name: str) -> Sequence[ServiceRecord]:
         """Return records of the zone that include those at ``name`` and the ownership marker."""
         if zone.size <= SMALL_ZONE_MAX:
             return await self._recent_records(zone) or ()
@@ -217,7 +217,7 @@ class HostedZones:
     ) -> tuple[list[RecordSet], str, int]:
         path, action = f"/{zone.id}/rrset", f"reading {only_name or zone.name}"
         advice = iam_advice("ListResourceRecordSets", f"on hostedzone/{zone.id}")
-        async with refreshing_zone(partial(self.zones_named, zone.name)):
+        async with refresh_on_error(partial(self.zones_named, zone.name)):
             return await self._read_pages(path, action, advice, codec.parse_record_sets, only_name)
 
     async def name_servers(self, zone: str) -> tuple[str, ...]:

@@ -197,7 +197,7 @@ class ZoneFileCache:
         if serial is None:
             return
         if self._load_monitor is not None:
-            self._load_monitor.expect(cached_file.text.zone, serial, loaded_within_s)
+            self._load_monitor.expect_serial(cached_file.text.zone, serial, loaded_within_s)
         self._versions.record_version(cached_file.text.zone, serial, cached_file.digest)
 
     def blocking_serial(self, zone: str) -> int | None:

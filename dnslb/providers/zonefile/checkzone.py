@@ -51,7 +51,7 @@ _CONFIGURABLE_ERROR = re.compile(
     r".*(?:\((?:check-names|max-records-per-type|max-types-per-name)\)|has no address records)"
 )
 # Matches the errors that BIND and our parser report for gdnsd's DYNA/DYNC records and MAX/MIN TTLs.
-_GDNSD = re.compile(r"unknown RR type 'DYN[AC]'|(?:unknown RR type )?'\d+/\d+'")
+_GDNSD_SYNTAX = re.compile(r"unknown RR type 'DYN[AC]'|(?:unknown RR type )?'\d+/\d+'")
 
 
 class ZoneError(NamedTuple):
@@ -68,7 +68,7 @@ class ZoneError(NamedTuple):
         """Whether the zone may load despite this error, with non-default BIND options or with
         gdnsd.
         """
-        return any(pattern.match(self.reason) for pattern in (_CONFIGURABLE_ERROR, _GDNSD))
+        return any(pattern.match(self.reason) for pattern in (_CONFIGURABLE_ERROR, _GDNSD_SYNTAX))
 
     def __str__(self) -> str:
         return f"line {self.line}: {self.reason}" if self.line else self.reason
@@ -344,9 +344,9 @@ def _errors_by_zone(text: str, files: Mapping[str, FileVersion]) -> dict[str, li
 
 KIND = Kind.BROKEN_ZONE_FILE
 ALERTS_MAX = 20
-POLL_S = 1.0
+POLL_INTERVAL_S = 1.0
 PAUSE_S_MAX = 20.0
-RECHECK_S = 60.0
+RECHECK_INTERVAL_S = 60.0
 TIME_SHARE_MAX = 0.05
 """The maximum fraction of time to spend on background checks."""
 WRITE_PAUSE_S = 3.0
@@ -422,7 +422,7 @@ class BrokenFileMonitor:
 
     async def run(self, alerts: Alerts) -> None:
         """Check the scheduled files and update the alerts until cancelled."""
-        pause_s = POLL_S
+        pause_s = POLL_INTERVAL_S
         while True:
             await trio.sleep(pause_s)
             began_mono = self._clock.now().mono
@@ -431,7 +431,7 @@ class BrokenFileMonitor:
                     await self._check_zones(due_zones)
             self._update_alerts(alerts)
             elapsed_s = self._clock.now().mono - began_mono
-            pause_s = min(max(POLL_S, elapsed_s / TIME_SHARE_MAX), PAUSE_S_MAX)
+            pause_s = min(max(POLL_INTERVAL_S, elapsed_s / TIME_SHARE_MAX), PAUSE_S_MAX)
 
     async def check_now(self, zone: str) -> Caveat | None:
         """Check one file as `run` does; return None if it is known to load, or else a caveat.
@@ -475,15 +475,15 @@ class BrokenFileMonitor:
             errors = errors_by_zone.get(zone)
             if errors is not None and now.get(zone) != file:
                 continue  # The file changed during the check, so the result is outdated.
-            if errors and not await self._are_accepted(zone, file.serial, errors):
+            if errors and not await self._is_zone_loaded(zone, file.serial, errors):
                 self._alert_texts[zone] = self._alert_for(zone, file.path, errors)
             elif errors is not None:
                 self._alert_texts.pop(zone, None)
                 del self._due_mono[zone]
                 continue
-            self._due_mono[zone] = self._clock.now().mono + RECHECK_S
+            self._due_mono[zone] = self._clock.now().mono + RECHECK_INTERVAL_S
 
-    async def _are_accepted(self, zone: str, serial: int | None, errors: list[ZoneError]) -> bool:
+    async def _is_zone_loaded(self, zone: str, serial: int | None, errors: list[ZoneError]) -> bool:
         """Return whether a name server has loaded the zone file despite ``errors``.
 
         A server that serves the file's serial has loaded it. That proves nothing if an older

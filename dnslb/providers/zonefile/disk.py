@@ -94,7 +94,7 @@ def signature_of(path: Path) -> tuple[int, ...] | None:
         os.close(descriptor)
 
 
-def _usual_names(zone: str) -> tuple[str, ...]:
+def _file_names(zone: str) -> tuple[str, ...]:
     # Do not try db.ZONE or ZONE.db for a single-label zone: Debian's db.local holds the zone
     # "localhost", not "local".
     db_names = (f"db.{zone}", f"{zone}.db") if "." in zone else ()
@@ -150,7 +150,7 @@ class ZoneFileLocator:
                 if file != file.lower():
                     by_lowercase.setdefault(file.lower(), []).append(file)
             for zone in zones:
-                files = [file for name in _usual_names(zone) for file in by_lowercase.get(name, ())]
+                files = [file for name in _file_names(zone) for file in by_lowercase.get(name, ())]
                 if self._remember_file(zone, files):
                     return zone
         for zone in zones:
@@ -158,7 +158,7 @@ class ZoneFileLocator:
         return None
 
     def _candidate_files(self, zone: str) -> list[str]:
-        default_name, *other_names = _usual_names(zone)
+        default_name, *other_names = _file_names(zone)
         if _exists(self._directory / default_name):
             return [default_name]
         return [name for name in other_names if _exists(self._directory / name)]
@@ -531,7 +531,7 @@ class DirectorySync:
             raise batch.error
 
 
-POLL_S = 2.5
+POLL_INTERVAL_S = 2.5
 POLL_SHARE_MAX = 0.02
 """The maximum fraction of time spent polling files; with many zones, the interval grows."""
 
@@ -569,7 +569,7 @@ class ZoneFileWatcher:
 
     async def run(self, listener: ZoneChangeListener) -> None:
         changes: SignaturesByZone = {}
-        pause_s = POLL_S
+        pause_s = POLL_INTERVAL_S
         while True:
             await trio.sleep(pause_s)
             start_mono = self._clock.now().mono
@@ -585,7 +585,7 @@ class ZoneFileWatcher:
             ]
             self._reported_signatures.update({zone: changes[zone] for zone in stable_zones})
             listener.report_changed(stable_zones)
-            pause_s = max(POLL_S, (self._clock.now().mono - start_mono) / POLL_SHARE_MAX)
+            pause_s = max(POLL_INTERVAL_S, (self._clock.now().mono - start_mono) / POLL_SHARE_MAX)
 
     def _find_changes(self, zones: Collection[str]) -> SignaturesByZone:
         signatures = ((zone, *self._get_signatures(zone)) for zone in zones)

@@ -407,7 +407,7 @@ class _LineEdits:
             # block that follows one of our records always starts with an explicit owner.
             states_owner = entries[i].kind != "gap" and not entries[i].inherits_owner
             knows_ttl = i > self._default_ttl_index or entries[i].stated_ttl is not None
-            knows_ttl = knows_ttl or entries[i].borrowed_ttl == ttl
+            knows_ttl = knows_ttl or entries[i].inherited_ttl == ttl
             if states_owner and knows_ttl and not is_edited:
                 return i + 1
         return len(entries)
@@ -426,7 +426,7 @@ class _LineEdits:
             if entry.kind != "gap" and owner is None:
                 owner = entry.owner
             if ttl is None:
-                ttl = entry.borrowed_ttl if entry.stated_ttl is None else entry.stated_ttl
+                ttl = entry.inherited_ttl if entry.stated_ttl is None else entry.stated_ttl
             if owner is not None and ttl is not None:
                 break
         return self.zone.zone if owner is None else owner, NO_TTL if ttl is None else ttl
@@ -438,7 +438,7 @@ class _LineEdits:
         the wrong values from the preceding line.
         """
         lost_owner = entry.inherits_owner and entry.owner != owner
-        lost_ttl = entry.borrowed_ttl is not None and entry.borrowed_ttl != ttl
+        lost_ttl = entry.inherited_ttl is not None and entry.inherited_ttl != ttl
         if not (lost_owner or lost_ttl):
             return entry
         if entry.rtype not in MANAGED_RTYPES or entry.owner not in self.indexes:
@@ -501,7 +501,7 @@ def _with_raised_serial(
 
 
 RECORDS_MAX = 100
-TYPES_MAX = 100
+TYPES_PER_NAME_MAX = 100
 _ADDRESS_AT_INVALID_HOSTNAME = re.compile(
     r"^(?=[^\s;]*_)[^\s;$]+[ \t]+(?:(?:\d\w*|IN)[ \t]+){0,2}(?:A|AAAA)[ \t]",
     re.IGNORECASE | re.MULTILINE,
@@ -509,7 +509,7 @@ _ADDRESS_AT_INVALID_HOSTNAME = re.compile(
 CHECK_NAMES = "check-names"
 _MAX_RECORDS = "max-records-per-type"
 _LIMIT_COMMENT = "; dnslb: this file had records that {} forbids"
-_NOTED = re.compile(f"^{_LIMIT_COMMENT.format(f'({CHECK_NAMES}|{_MAX_RECORDS})')}", re.MULTILINE)
+_LIMIT_RE = re.compile(f"^{_LIMIT_COMMENT.format(f'({CHECK_NAMES}|{_MAX_RECORDS})')}", re.MULTILINE)
 
 
 def unenforced_bind_limits(text: str, changes: Collection[Change] = ()) -> frozenset[str]:
@@ -519,7 +519,7 @@ def unenforced_bind_limits(text: str, changes: Collection[Change] = ()) -> froze
     ``text`` that exceeds the limit, a comment left by `with_limit_comments`, or one of ``changes``
     that restores such a record after an external deletion.
     """
-    disabled_limits = set(_NOTED.findall(text))
+    disabled_limits = set(_LIMIT_RE.findall(text))
     restored_keys = (c.key for c in changes if c.cause == "drift" and c.before is None)
     if any(map(_fails_check_names, restored_keys)) or _ADDRESS_AT_INVALID_HOSTNAME.search(text):
         disabled_limits.add(CHECK_NAMES)
@@ -607,15 +607,15 @@ def reject_too_many_types(
 
     If the name already exceeds that limit, the server evidently accepts it.
     """
-    if len(new_zone.records) + len(new_zone.indirect) <= TYPES_MAX:
+    if len(new_zone.records) + len(new_zone.indirect) <= TYPES_PER_NAME_MAX:
         return
     types_before, types_after = _rtypes_by_name(zone, names), _rtypes_by_name(new_zone, names)
     for name in names:
         old_count, new_count = len(types_before[name]), len(types_after[name])
-        if old_count <= TYPES_MAX < new_count:
+        if old_count <= TYPES_PER_NAME_MAX < new_count:
             raise ProviderRefusal(
                 f"{name} would have {new_count} record types in {path}, and by default named "
-                f"refuses to load a zone with more than {TYPES_MAX} at one name "
+                f"refuses to load a zone with more than {TYPES_PER_NAME_MAX} at one name "
                 "(max-types-per-name); choose another name, or delete other records"
             )
 

@@ -10,10 +10,10 @@ import re
 from collections import Counter
 from collections.abc import Iterator
 
-from dnslb.providers.zonefile.edit import RECORDS_MAX, TYPES_MAX
+from dnslb.providers.zonefile.edit import RECORDS_MAX, TYPES_PER_NAME_MAX
 from dnslb.providers.zonefile.parser import ADDRESS_TYPES, ReadInclude, ZoneFileEntry, parse_all
 
-_TYPE = re.compile(r"[A-Za-z][0-9A-Za-z-]*")
+_RTYPE_PATTERN = re.compile(r"[A-Za-z][0-9A-Za-z-]*")
 _ALLOWED_WITH_CNAME = frozenset({"CNAME", "RRSIG", "NSEC", "SIG", "KEY", "NXT"})
 
 
@@ -48,8 +48,8 @@ def find_limit_violations(
     for position, entry in enumerate(zone_text.entries):
         if entry.kind == "record" and (entry.owner, entry.rtype) not in values_by_rrset:
             type_counts[entry.owner] += 1
-            if type_counts[entry.owner] == TYPES_MAX + 1:
-                reason = f"{entry.owner} has more than {TYPES_MAX} record types"
+            if type_counts[entry.owner] == TYPES_PER_NAME_MAX + 1:
+                reason = f"{entry.owner} has more than {TYPES_PER_NAME_MAX} record types"
                 yield zone_text.line_of(position), f"{reason} (max-types-per-name)"
         values = values_by_rrset.setdefault((entry.owner, entry.rtype), set())
         if entry.kind == "record" and entry.value not in values:
@@ -80,7 +80,7 @@ def _entry_error(entry: ZoneFileEntry, aliases: set[str]) -> str | None:
         return "this line has no record type and no data"
     if entry.kind == "gap":
         return None
-    if not _TYPE.fullmatch(entry.rtype):
+    if not _RTYPE_PATTERN.fullmatch(entry.rtype):
         return f"expected a record type such as A, found {entry.rtype!r}"
     if entry.owner in aliases and entry.rtype not in _ALLOWED_WITH_CNAME:
         return f"{entry.owner} has a CNAME and other records"

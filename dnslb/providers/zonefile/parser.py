@@ -19,7 +19,7 @@ INCLUDE_DEPTH_MAX = 8
 TTL_MAX = 2**31 - 1
 ADDRESS_TYPES = ("A", "AAAA")
 NO_TTL = -1
-"""The value of `ZoneFileEntry.borrowed_ttl` for a record that states no TTL and has no earlier
+"""The value of `ZoneFileEntry.inherited_ttl` for a record that states no TTL and has no earlier
 record to inherit one from.
 """
 DEFAULT_TTL = -2
@@ -27,9 +27,9 @@ DEFAULT_TTL = -2
 rather than from this entry.
 """
 
-_CUT_TYPES = frozenset({"NS", "DNAME"})
+_ZONE_CUT_TYPES = frozenset({"NS", "DNAME"})
 _SIGNED_TYPES = frozenset({"RRSIG", "NSEC", "NSEC3", "ZONEMD"})
-_INSPECTED_TYPES = _CUT_TYPES | _SIGNED_TYPES | {"SOA", "TYPE2", "TYPE6", "TYPE39"}
+_INSPECTED_TYPES = _ZONE_CUT_TYPES | _SIGNED_TYPES | {"SOA", "TYPE2", "TYPE6", "TYPE39"}
 _GENERATED_TYPES = frozenset({"A", "AAAA", "CNAME"})
 _GENERIC_TYPES = {
     "TYPE1": "A",
@@ -63,7 +63,7 @@ _PLAIN_GROUP, _LONG_GROUP = 4, 6
 _SYNTAX_TOKEN = re.compile(r'"(?>(?:[^"\\]++|\\.)*)"|;[^\n]*+|\\[^\r\n]|["()]|\r\n?+|\n', re.DOTALL)
 _WORD = re.compile(r'"(?>(?:[^"\\]++|\\.)*)"|;[^\n]*+|(?>(?:[^ \t\r\n;()"\\]++|\\.)+)', re.DOTALL)
 _ESCAPE = re.compile(r"\\(\d{3}|.)", re.DOTALL)
-_TTL_FORM = re.compile(r"\d+|(?:\d+[wdhms])+", re.IGNORECASE)
+_TTL_PATTERN = re.compile(r"\d+|(?:\d+[wdhms])+", re.IGNORECASE)
 _TTL_PART = re.compile(r"(\d+)([wdhms]?)", re.IGNORECASE)
 _SECONDS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86_400, "w": 604_800}
 _BYTE_ORDER_MARK = "\xef\xbb\xbf"
@@ -88,7 +88,7 @@ class ZoneFileEntry(NamedTuple):
     """One piece of a zone file: a parsed record, or a block of text that is passed through.
 
     Without a $TTL directive, a record that has no TTL inherits the last explicit one;
-    ``borrowed_ttl`` and ``stated_ttl`` track this. (If the SOA record has no TTL either, `named`
+    ``inherited_ttl`` and ``stated_ttl`` track this. (If the SOA record has no TTL either, `named`
     uses the SOA minimum for all; other servers differ.)
     """
 
@@ -105,7 +105,7 @@ class ZoneFileEntry(NamedTuple):
     """The canonical address for A and AAAA, the target for CNAME, or the serial for SOA."""
     origin: str = ""
     """The $ORIGIN that is in effect after this entry."""
-    borrowed_ttl: int | None = None
+    inherited_ttl: int | None = None
     """The TTL that this entry inherits from earlier records, if any."""
     stated_ttl: int | None = None
     """The TTL that later records inherit from this entry, if any."""
@@ -302,7 +302,7 @@ class _Scan:
                 start, end = match.span()
                 if kind == _LONG_GROUP:
                     end = self._end_of_entry(start)
-                self._read_other(start, end)
+                self._read_complex_entry(start, end)
                 if kind == _LONG_GROUP:
                     return end
                 owner, suffix = self.owner, "." + self._origin.removeprefix(".")
@@ -394,7 +394,7 @@ class _Scan:
 
     def _note_zone_structure(self, owner: str, rtype: str, data: int, end: int) -> None:
         """Note a delegation, a name server of the zone, or a sign that the zone is signed."""
-        if rtype in _CUT_TYPES and (owner != self.zone or rtype == "DNAME"):
+        if rtype in _ZONE_CUT_TYPES and (owner != self.zone or rtype == "DNAME"):
             self.zone_cuts[owner] = rtype
         elif rtype == "NS":
             for a, b in word_spans(self._text[data:end])[:1]:
@@ -419,7 +419,7 @@ class _Scan:
         """Track TTL inheritance for one record, whose explicit TTL is ``own_ttl`` (None if it has
         none).
 
-        Returns the record's ``borrowed_ttl`` and ``stated_ttl``: the TTL that it inherits, and the
+        Returns the record's ``inherited_ttl`` and ``stated_ttl``: the TTL that it inherits, and the
         TTL that it passes on to later records.
         """
         if not self.may_borrow:
@@ -443,7 +443,7 @@ class _Scan:
                     self._text[self._block_start : end],
                     kind,
                     origin=self._origin[:-1],
-                    borrowed_ttl=self._inherited_ttl,
+                    inherited_ttl=self._inherited_ttl,
                     stated_ttl=stated_ttl,
                 )
             )
@@ -462,7 +462,7 @@ class _Scan:
         except (InvalidValue, ValueError):
             self._raise_at(start, f"invalid {rtype} record: {' '.join(words)[:80]}")
 
-    def _read_other(self, start: int, end: int) -> None:
+    def _read_complex_entry(self, start: int, end: int) -> None:
         """Process a directive, or a record that is not in the simple form."""
         text = self._text[start:end]
         spans = word_spans(text)
@@ -514,7 +514,7 @@ class _Scan:
                 start, f"the SOA record is in {file}; it must be in the zone file itself"
             )
         for entry in child_scan.entries:
-            self._track_skipped_ttl(entry.borrowed_ttl, entry.stated_ttl)
+            self._track_skipped_ttl(entry.inherited_ttl, entry.stated_ttl)
             if entry.kind == "record":
                 fields = (entry.owner, entry.rtype, entry.ttl, entry.value)
                 self.indirect_records.append(IndirectRecord(*fields, f"the included file {file}"))
@@ -535,14 +535,14 @@ class _Scan:
         own_ttl = None if ttl is None else _to_seconds(ttl)
         self._track_skipped_ttl(*self._track_ttl(own_ttl))
         rtype = _GENERIC_TYPES.get(tokens[type_index].upper(), tokens[type_index].upper())
-        if rtype not in _CUT_TYPES and not self._may_generate_wanted_name(tokens[2]):
+        if rtype not in _ZONE_CUT_TYPES and not self._may_generate_wanted_name(tokens[2]):
             return
         effective_ttl = self.last_ttl if self.default_ttl is None else self.default_ttl
         effective_ttl = max(effective_ttl if own_ttl is None else own_ttl, 0)
         data = " ".join(tokens[type_index + 1 :])
         try:
             for owner, value in expand_generate(tokens[1], tokens[2], rtype, data, self._origin):
-                if rtype in _CUT_TYPES:
+                if rtype in _ZONE_CUT_TYPES:
                     self.zone_cuts[owner] = rtype
                 elif owner in self.names:
                     self.indirect_records.append(
@@ -593,7 +593,7 @@ def _find_type_and_ttl(tokens: list[str], start: int) -> tuple[int, str | None]:
     ttl = None
     index = start
     while index < min(start + 2, len(tokens)):
-        if ttl is None and _TTL_FORM.fullmatch(tokens[index]):
+        if ttl is None and _TTL_PATTERN.fullmatch(tokens[index]):
             ttl = tokens[index]
         elif tokens[index].upper() not in _CLASSES:
             break
@@ -607,7 +607,7 @@ def _to_seconds(ttl: str) -> int | None:
     Like `named` (lib/dns/ttl.c), treat a value that is too large as 0, and reject more than 63
     characters.
     """
-    if len(ttl) > 63 or not _TTL_FORM.fullmatch(ttl):
+    if len(ttl) > 63 or not _TTL_PATTERN.fullmatch(ttl):
         return None
     total_s = sum(int(n) * _SECONDS[unit.lower()] for n, unit in _TTL_PART.findall(ttl))
     return total_s if total_s <= TTL_MAX else 0
@@ -654,8 +654,8 @@ def _to_value(rtype: str, tokens: list[str]) -> str:
     return address
 
 
-GENERATED_MAX = 65_536
-_RANGE = re.compile(r"(\d{1,10})-(\d{1,10})(?:/(\d{1,10}))?")
+GENERATED_RECORDS_MAX = 65_536
+_GENERATE_RANGE = re.compile(r"(\d{1,10})-(\d{1,10})(?:/(\d{1,10}))?")
 _GENERATE_PLACEHOLDER = re.compile(
     r"(\\.|\$\$)|\$(?:(?!\{)|\{([-+]?\d{1,9})(?:,(\d{1,2})(?:,([doxXnN]))?)?\})|(\$)", re.DOTALL
 )
@@ -669,12 +669,12 @@ def expand_generate(
     ``origin`` has a trailing dot; the yielded owners do not. Raises `ValueError` for an invalid
     directive.
     """
-    match = _RANGE.fullmatch(range_text)
+    match = _GENERATE_RANGE.fullmatch(range_text)
     if match is None:
         raise ValueError(f"expected 'start-stop[/step]', found {range_text[:40]!r}")
     start, stop, step = int(match[1]), int(match[2]), int(match[3] or 1)
-    if step < 1 or stop < start or (stop - start) // step >= GENERATED_MAX:
-        raise ValueError(f"the range must produce 1 to {GENERATED_MAX} records")
+    if step < 1 or stop < start or (stop - start) // step >= GENERATED_RECORDS_MAX:
+        raise ValueError(f"the range must produce 1 to {GENERATED_RECORDS_MAX} records")
     if not data:
         raise ValueError(f"the {rtype} record has no data")
     for counter in range(start, stop + 1, step):

@@ -37,7 +37,7 @@ from dnslb.providers.zonefile.disk import ZoneFileWatcher
 from dnslb.providers.zonefile.edit import ZoneTextEditor, locate_entries, rrsets_of
 from dnslb.providers.zonefile.readiness import text_blockers
 from dnslb.providers.zonefile.reload import ReloadCommand, ReloadQueue
-from dnslb.providers.zonefile.reload_marker import can_hold_marker, marker_in
+from dnslb.providers.zonefile.reload_marker import can_hold_marker, find_marker
 from dnslb.providers.zonefile.reload_probe import ProbedFile, QueryText, ReloadProbe
 from dnslb.providers.zonefile.reload_verification import (
     OWN_WRITE_LOAD_S,
@@ -213,7 +213,7 @@ class ZoneFileProvider(
         if cached_file is None or not can_hold_marker(cached_file.text):
             return None
         return ProbedFile(
-            self._files.path(zone), marker_in(cached_file.text), self._versions.serials(zone)
+            self._files.path(zone), find_marker(cached_file.text), self._versions.serials(zone)
         )
 
     async def review(self, plan: Plan) -> Rollback | None:
@@ -242,7 +242,7 @@ class ZoneFileProvider(
             nursery.start_soon(files.run, listener)
             while True:
                 await trio.sleep(CATCH_UP_S)
-                await self._reloads.catch_up(listener.zones())
+                await self._reloads.reload_stale_zones(listener.zones())
 
     async def name_servers(self, zone: str) -> tuple[str, ...]:
         """Return the host names in the zone's NS records. Raises `ProviderError`."""

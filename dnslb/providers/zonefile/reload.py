@@ -85,7 +85,7 @@ FAILURES_MAX = 3
 command that fails for one zone usually fails for all.
 """
 KIND = Kind.RELOAD_FAILED
-_RETRY_BACKOFF = Backoff(first_s=1.0, max_s=30.0, jitter=0.2)
+_RETRY_BACKOFF = Backoff(initial_s=1.0, max_s=30.0, jitter=0.2)
 
 
 @dataclass(eq=False, slots=True)
@@ -131,7 +131,7 @@ class ReloadQueue:
         self.set_command(command)
 
     def set_command(self, command: ReloadCommand | None) -> None:
-        """Switch to another reload command. `catch_up` then runs it once for each zone."""
+        """Switch to another reload command. `reload_stale_zones` then runs it once for each zone."""
         self.command = command
         self._reload_semaphore = trio.Semaphore(
             1 if command is None or command.reloads_all_zones else PARALLEL_RELOADS_MAX
@@ -196,7 +196,7 @@ class ReloadQueue:
             return None
         return hashlib.blake2b(f"{digest} {command.text}".encode(), digest_size=16).hexdigest()
 
-    async def catch_up(self, zones: Collection[str]) -> None:
+    async def reload_stale_zones(self, zones: Collection[str]) -> None:
         """Reload those of the managed ``zones`` whose current file may not have been loaded.
 
         That happens if a dnslb process stopped between the write and the reload, or used another
@@ -230,7 +230,7 @@ class ReloadQueue:
         while True:
             await self._finish_cancelled()
             attempt = attempt + 1 if self._failures else 0
-            if failures := await self._failed_with_file():
+            if failures := await self._reload_failures():
                 self._raise_alert(alerts, failures)
             else:
                 alerts.clear(KIND)
@@ -248,7 +248,7 @@ class ReloadQueue:
             for zone in cancelled_zones:
                 nursery.start_soon(self.reload, zone)
 
-    async def _failed_with_file(self) -> dict[str, str]:
+    async def _reload_failures(self) -> dict[str, str]:
         """Return the error of each zone whose reload failed and whose file still exists.
 
         A zone whose file was deleted cannot be reloaded, but is tried again if the file reappears.
@@ -262,7 +262,7 @@ class ReloadQueue:
 
     async def _retry_failed(self) -> None:
         failures = 0
-        for zone in await self._failed_with_file():
+        for zone in await self._reload_failures():
             if zone in self._failures and failures < FAILURES_MAX:
                 failures += await self.reload(zone) is not None
 

@@ -46,7 +46,7 @@ def can_hold_marker(text: ZoneText) -> bool:
     return len(owner) <= _NAME_LENGTH_MAX and delegation_above(text, owner) is None
 
 
-def marker_in(text: ZoneText) -> ReloadMarker | None:
+def find_marker(text: ZoneText) -> ReloadMarker | None:
     """Return the reload test's TXT record in a zone file, or None if the file has no valid one."""
     lines = (_LINE.search(entry.text) for entry in text.entries if _PREFIX in entry.text)
     match = next(filter(None, lines), None)

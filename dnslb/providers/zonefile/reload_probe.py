@@ -30,19 +30,19 @@ from dnslb.ports import Alerts, ZoneChangeListener
 from dnslb.providers.zonefile.reload import ReloadCommand
 from dnslb.providers.zonefile.reload_marker import ReloadMarker, marker_owner
 
-TICK_S = 2.0
-STARTS_PER_TICK = 10
-"""The most reload tests that start per `TICK_S`.
+POLL_INTERVAL_S = 2.0
+STARTS_PER_POLL = 10
+"""The most reload tests that start per `POLL_INTERVAL_S`.
 
 Each test costs a reload and a zone transfer, and there may be thousands of zones.
 """
 PARALLEL_QUERIES_MAX = 8
 FAILED_RECHECK_S = 10.0
-RESTART_S = 60.0
+RETRY_DELAY_S = 60.0
 """The wait before a reload test is tried again, if it could not start or its TXT record was
 removed.
 """
-REPORT_AFTER_S = 3.0
+ALERT_AFTER_S = 3.0
 """A reload test that takes longer than this raises an ``info`` alert."""
 
 QueryText = Callable[[str, str], Awaitable[Collection[ServedText]]]
@@ -58,7 +58,7 @@ class ProbedFile(NamedTuple):
     """The first and the newest SOA serial that dnslb has seen in the zone file, if known."""
 
 
-class _Stage(Enum):
+class _TestStage(Enum):
     UNTESTED = auto()
     WANTED = auto()
     WRITTEN = auto()
@@ -68,7 +68,7 @@ class _Stage(Enum):
 @dataclass(slots=True)
 class _Test:
     began_mono: float
-    stage: _Stage = _Stage.UNTESTED
+    stage: _TestStage = _TestStage.UNTESTED
     due_mono: float = float("-inf")
     """When the servers are queried next."""
     marker: ReloadMarker | None = None
@@ -81,8 +81,8 @@ class _Test:
     @property
     def is_pending(self) -> bool:
         """Whether the zone's reload test is running, or is waiting to start or to be retried."""
-        if self.stage is not _Stage.UNTESTED:
-            return self.stage is not _Stage.PASSED
+        if self.stage is not _TestStage.UNTESTED:
+            return self.stage is not _TestStage.PASSED
         is_queued = self.due_mono == float("-inf")
         return is_queued or (self.marker is not None and not self.lacks_server)
 
@@ -119,7 +119,7 @@ class ReloadProbe:
         """Switch to another reload command, and test all zones again."""
         zones = [zone for zone in self._tests if self.blocker(zone) or self.wants_write(zone)]
         self.command, self._tests = command, {}
-        self._reread(*zones)
+        self._request_reread(*zones)
 
     def wants_write(self, zone: str) -> bool:
         """Return whether the zone's reload test is waiting for its TXT record to be written.
@@ -127,7 +127,7 @@ class ReloadProbe:
         Thread-safe.
         """
         test = self._tests.get(zone)
-        return test is not None and test.stage is _Stage.WANTED and not self._dry_run
+        return test is not None and test.stage is _TestStage.WANTED and not self._dry_run
 
     def blocker(self, zone: str) -> Blocker | None:
         """Return the blocker if the zone's reload test failed, or None. Thread-safe."""
@@ -139,7 +139,7 @@ class ReloadProbe:
         the name servers to serve it.
         """
         if (test := self._tests.get(zone)) is not None:
-            test.stage, test.marker, test.is_late = _Stage.WRITTEN, marker, False
+            test.stage, test.marker, test.is_late = _TestStage.WRITTEN, marker, False
             test.due_mono = self._clock.now().mono
             test.deadline_mono = test.due_mono + self.load_s_max
 
@@ -166,7 +166,7 @@ class ReloadProbe:
         """Test in the background that name servers reload each zone file, until cancelled."""
         limiter = trio.CapacityLimiter(PARALLEL_QUERIES_MAX)
         while self._query_servers is not None:
-            await trio.sleep(TICK_S)
+            await trio.sleep(POLL_INTERVAL_S)
             async with trio.open_nursery() as nursery:
                 for zone in self._due_zones():
                     nursery.start_soon(self._step, zone, self._tests[zone], limiter)
@@ -180,9 +180,9 @@ class ReloadProbe:
         # Put zones that were never tested first, so that retries for zones without a name server
         # cannot starve them.
         due.sort(key=lambda pair: pair[1].due_mono)
-        untested_zones = [zone for zone, test in due if test.stage is _Stage.UNTESTED]
-        written_zones = [zone for zone, test in due if test.stage is _Stage.WRITTEN]
-        return written_zones + untested_zones[:STARTS_PER_TICK]
+        untested_zones = [zone for zone, test in due if test.stage is _TestStage.UNTESTED]
+        written_zones = [zone for zone, test in due if test.stage is _TestStage.WRITTEN]
+        return written_zones + untested_zones[:STARTS_PER_POLL]
 
     async def _step(self, zone: str, test: _Test, limiter: trio.CapacityLimiter) -> None:
         assert self._query_servers is not None
@@ -192,12 +192,12 @@ class ReloadProbe:
         async with limiter:
             servers = await self._query_servers(zone, marker_owner(zone))
         previous_state = self.wants_write(zone), test.blocker
-        if test.stage is _Stage.UNTESTED:
+        if test.stage is _TestStage.UNTESTED:
             self._start(zone, test, file, servers)
         else:
             self._evaluate_test(zone, test, file, servers)
         if (self.wants_write(zone), test.blocker) != previous_state:
-            self._reread(zone)
+            self._request_reread(zone)
 
     def _start(
         self, zone: str, test: _Test, file: ProbedFile, servers: Collection[ServedText]
@@ -205,14 +205,14 @@ class ReloadProbe:
         now_mono = self._clock.now().mono
         test.lacks_server = not any(_serves_file(server, file) for server in servers)
         if test.lacks_server:
-            test.due_mono = now_mono + RESTART_S
+            test.due_mono = now_mono + RETRY_DELAY_S
         elif file.marker is not None and self._is_overdue(file.marker, servers):
             # An earlier dnslb process wrote a test record that the name servers never loaded.
             # Resume that reload test, so that a restart does not hide its failure.
-            test.stage, test.marker, test.deadline_mono = _Stage.WRITTEN, file.marker, now_mono
+            test.stage, test.marker, test.deadline_mono = _TestStage.WRITTEN, file.marker, now_mono
             self._evaluate_test(zone, test, file, servers)
         else:
-            test.stage, test.began_mono = _Stage.WANTED, now_mono
+            test.stage, test.began_mono = _TestStage.WANTED, now_mono
 
     def _evaluate_test(
         self, zone: str, test: _Test, file: ProbedFile, servers: Collection[ServedText]
@@ -220,11 +220,11 @@ class ReloadProbe:
         assert test.marker is not None
         now_mono = self._clock.now().mono
         if _is_served(test.marker, servers) and test.is_late:
-            test.stage = _Stage.WANTED
+            test.stage = _TestStage.WANTED
         elif _is_served(test.marker, servers):
-            test.stage, test.blocker = _Stage.PASSED, None
+            test.stage, test.blocker = _TestStage.PASSED, None
         elif file.marker != test.marker:
-            test.stage, test.due_mono = _Stage.UNTESTED, now_mono + RESTART_S
+            test.stage, test.due_mono = _TestStage.UNTESTED, now_mono + RETRY_DELAY_S
         elif now_mono >= test.deadline_mono:
             test.is_late, test.due_mono = True, now_mono + FAILED_RECHECK_S
             if servers:
@@ -234,7 +234,7 @@ class ReloadProbe:
         is_old = self._clock.now().wall >= marker.written_wall + self.load_s_max
         return is_old and bool(servers) and not _is_served(marker, servers)
 
-    def _reread(self, *zones: str) -> None:
+    def _request_reread(self, *zones: str) -> None:
         if self._change_listener is not None:
             self._change_listener.report_changed(zones)
 
@@ -258,7 +258,7 @@ class ReloadProbe:
 
     def _report(self, alerts: Alerts) -> None:
         """Raise an ``info`` alert for zones whose reload has not been verified yet."""
-        cutoff_mono = self._clock.now().mono - REPORT_AFTER_S
+        cutoff_mono = self._clock.now().mono - ALERT_AFTER_S
         unknown = {
             zone: test
             for zone, test in self._tests.items()
@@ -272,9 +272,9 @@ class ReloadProbe:
         zones = " and ".join(sorted(unknown))
         if len(unknown) > 2:
             zones = f"{zone} and {len(unknown) - 1} other zones"
-        alerts.put("info", RELOAD_UNTESTED, "zone files", *self._why_unknown(zones, unknown[zone]))
+        alerts.put("info", RELOAD_UNTESTED, "zone files", *self._alert_texts(zones, unknown[zone]))
 
-    def _why_unknown(self, zones: str, test: _Test) -> tuple[str, str]:
+    def _alert_texts(self, zones: str, test: _Test) -> tuple[str, str]:
         """Return the alert's sentence and next step for ``zones``; ``test`` is that of one."""
         if test.lacks_server:
             sentence = (
@@ -282,7 +282,7 @@ class ReloadProbe:
                 "file-reload-command is set, and no server was found that serves the file"
             )
             return sentence, "set verify-servers to the name server that reads the file"
-        if test.stage is _Stage.WRITTEN:
+        if test.stage is _TestStage.WRITTEN:
             return (
                 f"testing whether the name servers reload {zones}; waiting for the test record",
                 f"wait; the test takes up to {self.load_s_max:g} s",
@@ -293,7 +293,7 @@ class ReloadProbe:
                 f"{subject} is skipped in a dry run, because it writes a test record",
                 "run dnslb without --dry-run",
             )
-        if test.stage is _Stage.UNTESTED:
+        if test.stage is _TestStage.UNTESTED:
             return f"{subject} has not run yet", "wait; dnslb starts it automatically"
         return (
             f"{subject} is postponed while updates of the zone are paused or blocked",

@@ -31,7 +31,7 @@ A server is allowed `LOAD_S_MAX` plus the time that the file takes at this speed
 """
 KIND = Kind.NOT_LOADED
 ALERT_S_MAX = 600.0
-_RETRY_BACKOFF = Backoff(first_s=0.02, max_s=1.0, jitter=0.2)
+_RETRY_BACKOFF = Backoff(initial_s=0.02, max_s=1.0, jitter=0.2)
 
 
 RiskyChange = tuple[RRsetKey, int | None]
@@ -42,7 +42,7 @@ The value is the RRset's key and its new TTL, which is None for a deletion.
 QuerySerials = Callable[[str], Awaitable[Collection[ServerSerial]]]
 """Queries the name servers of a zone for their serials; returns nothing if there are none to query.
 """
-Serials = Mapping[str, int]
+SerialsByServer = Mapping[str, int]
 """SOA serials by server. A server that signs the zone has its own, usually ahead of the file's."""
 
 
@@ -57,7 +57,7 @@ class ZoneLoadCheck:
         self._query_servers = query_serials
         self._clock = clock
 
-    async def up_to_date_local_servers(self, zone: str, serial: int) -> Serials:
+    async def up_to_date_local_servers(self, zone: str, serial: int) -> SerialsByServer:
         """Return the serial of each local server that has loaded the file with ``serial``."""
         return {
             response.server: response.serial
@@ -68,7 +68,7 @@ class ZoneLoadCheck:
         }
 
     async def wait_until_loaded(
-        self, zone: str, serial: int, size: int, serials_before: Serials
+        self, zone: str, serial: int, size: int, serials_before: SerialsByServer
     ) -> str | None:
         """Wait until a server has loaded the new file, which has ``serial`` and ``size`` bytes.
 
@@ -132,7 +132,7 @@ class RollbackAlerts:
                 self._resolve_alert(zone)
 
 
-def _has_loaded(response: ServerSerial, serial: int, serials_before: Serials) -> bool:
+def _has_loaded(response: ServerSerial, serial: int, serials_before: SerialsByServer) -> bool:
     if response.serial is None or is_newer_serial(serial, response.serial):
         return False
     previous_serial = serials_before.get(response.server)
@@ -177,10 +177,10 @@ EXTERNAL_EDIT_LOAD_S = 60.0
 
 It is longer than `OWN_WRITE_LOAD_S`, because the operator may reload the zone later.
 """
-POLL_S = 5.0
+POLL_INTERVAL_S = 5.0
 RECHECK_S = 15.0
 PARALLEL_QUERIES_MAX = 8
-NOT_LOADED = Kind.OLD_ZONE_SERVED
+NOT_LOADED_KIND = Kind.OLD_ZONE_SERVED
 
 
 class _PendingCheck(NamedTuple):
@@ -217,7 +217,7 @@ class LoadedSerialMonitor:
         # times, because trio's clock cannot be read from another thread.
         self._queued_serials: dict[str, tuple[int, float]] = {}
 
-    def expect(self, zone: str, serial: int, within_s: float) -> None:
+    def expect_serial(self, zone: str, serial: int, within_s: float) -> None:
         """Expect servers to load ``serial`` within ``within_s`` seconds. Thread-safe."""
         if self._expected_serials.get(zone) != serial:
             self._expected_serials[zone] = serial
@@ -227,7 +227,7 @@ class LoadedSerialMonitor:
         """Check the expected serials until cancelled, rechecking zones that are not loaded."""
         limiter = trio.CapacityLimiter(PARALLEL_QUERIES_MAX)
         while True:
-            await trio.sleep(POLL_S)
+            await trio.sleep(POLL_INTERVAL_S)
             now_mono = self._clock.now().mono
             while self._queued_serials:
                 zone, (serial, within_s) = self._queued_serials.popitem()
@@ -267,7 +267,7 @@ class LoadedSerialMonitor:
             file = self._file_of(zone)
             alerts.put(
                 "critical",
-                NOT_LOADED,
+                NOT_LOADED_KIND,
                 zone,
                 f"{late.server} {late.sentence}, but {file} has serial {check.serial}: the "
                 "server has not loaded the file, so it serves outdated records",
@@ -278,4 +278,4 @@ class LoadedSerialMonitor:
 
     def _clear(self, zone: str, alerts: Alerts) -> None:
         self._alerted_zones.discard(zone)
-        alerts.clear(NOT_LOADED, zone)
+        alerts.clear(NOT_LOADED_KIND, zone)

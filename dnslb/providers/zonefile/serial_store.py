@@ -159,8 +159,8 @@ class ZoneVersionStore:
 
 
 KIND = Kind.SERIAL_NOT_RAISED
-POLL_S = 5.0
-GRACE_S = 12.0
+POLL_INTERVAL_S = 5.0
+ALERT_DELAY_S = 12.0
 """How long to wait before alerting that a zone file changed without a higher serial. dnslb's next
 write raises the serial, and usually comes sooner.
 """
@@ -191,7 +191,7 @@ class StaleSerialMonitor:
 
     async def run(self, alerts: Alerts) -> None:
         while True:
-            await trio.sleep(POLL_S)
+            await trio.sleep(POLL_INTERVAL_S)
             now_mono = self._clock.now().mono
             serials = {zone: self._blocking_serial(zone) for zone in self._zones()}
             blockers = {zone: serial for zone, serial in serials.items() if serial is not None}
@@ -199,7 +199,7 @@ class StaleSerialMonitor:
                 del self._since_mono[zone]
                 alerts.clear(KIND, zone)
             for zone, serial in blockers.items():
-                if now_mono - self._since_mono.setdefault(zone, now_mono) >= GRACE_S:
+                if now_mono - self._since_mono.setdefault(zone, now_mono) >= ALERT_DELAY_S:
                     file = self._file_of(zone)
                     alerts.put(
                         "warning",

@@ -30,7 +30,7 @@ from dnslb.providers.zonefile.edit import (
 )
 from dnslb.providers.zonefile.reload_marker import ReloadMarker, with_marker
 from dnslb.providers.zonefile.reload_probe import ReloadProbe
-from dnslb.providers.zonefile.reload_verification import RiskyChange, Serials
+from dnslb.providers.zonefile.reload_verification import RiskyChange, SerialsByServer
 from dnslb.providers.zonefile.serial_store import ZoneVersionStore
 
 FULL_CHECK_BYTES_MAX = 256 * 1024
@@ -40,14 +40,14 @@ In larger files only the new lines are parsed; the rest consists of unchanged, a
 entries.
 """
 CLOSE_S_MAX = 2.0
-Install = Callable[["PreparedZoneFile"], Awaitable[WriteReceipt]]
+InstallFile = Callable[["PreparedZoneFile"], Awaitable[WriteReceipt]]
 
 
 @dataclass
 class PreparedZoneFile:
     """The new version of a zone file, in a synced temporary file that `send` renames into place."""
 
-    install: Install
+    install: InstallFile
     plan: Plan
     cached_file: CachedFile
     """The edited zone text, with the snapshot of the file that it will replace."""
@@ -56,7 +56,7 @@ class PreparedZoneFile:
     """The temporary file; None once it has been renamed."""
     marker: ReloadMarker | None
     risky: frozenset[RiskyChange] = frozenset()
-    serials_before: Serials = field(default_factory=dict)
+    serials_before: SerialsByServer = field(default_factory=dict)
     """The local name servers that had loaded the file before this write, with their serials."""
 
     async def send(self) -> WriteReceipt:
@@ -80,7 +80,7 @@ class ZoneFileWriter:
         cache: ZoneFileCache,
         versions: ZoneVersionStore,
         probe: ReloadProbe,
-        install: Install,
+        install: InstallFile,
     ) -> None:
         self._files = files
         self._cache = cache

@@ -27,15 +27,15 @@ from dnslb.sources.etcd.codec import (
     v2_is_supported,
     v2_reading,
     v3_compare_and_put,
-    v3_credentials,
-    v3_range,
+    v3_login_body,
+    v3_needs_login,
+    v3_range_body,
     v3_reading,
     v3_refusal,
+    v3_revision,
     v3_token,
-    v3_wants_login,
-    v3_watch,
+    v3_watch_body,
     v3_watch_message,
-    v3_written,
 )
 
 
@@ -179,11 +179,11 @@ class EtcdV3:
             return key_only_reading
 
     async def _read(self, url: str, key: str, *, keys_only: bool = False) -> KeyReading:
-        content = v3_range(key, keys_only=keys_only)
+        content = v3_range_body(key, keys_only=keys_only)
         return v3_reading(await self._post(url, "/v3/kv/range", content), key)
 
     async def write(self, url: str, current: KeyVersion, value: bytes) -> int:
-        return v3_written(await self._post(url, "/v3/kv/txn", v3_compare_and_put(current, value)))
+        return v3_revision(await self._post(url, "/v3/kv/txn", v3_compare_and_put(current, value)))
 
     async def watch(self, url: str, keys: Sequence[str]) -> None:
         try:
@@ -202,7 +202,7 @@ class EtcdV3:
         headers = {**_REQUIRE_LEADER_HEADER, **await self._authorization(url)}
         created_count = 0
         async with self._http.open(
-            url, "POST", "/v3/watch", content=v3_watch(keys), headers=headers
+            url, "POST", "/v3/watch", content=v3_watch_body(keys), headers=headers
         ) as stream:
             if stream.status != 200:
                 raise v3_refusal(await stream.read_all())
@@ -240,7 +240,7 @@ class EtcdV3:
         had_token = self._token is not None
         headers = await self._authorization(url)
         response = await self._http.call(url, "POST", path, content=content, headers=headers)
-        if self._login.user is not None and v3_wants_login(response):
+        if self._login.user is not None and v3_needs_login(response):
             self._token = None
             if had_token:
                 return await self._post(url, path, content)
@@ -250,7 +250,7 @@ class EtcdV3:
         if self._login.user is None:
             return {}
         if self._token is None:
-            content = v3_credentials(self._login.user, self._login.password())
+            content = v3_login_body(self._login.user, self._login.password())
             response = await self._http.call(url, "POST", "/v3/auth/authenticate", content=content)
             self._token = v3_token(response)
         return {"Authorization": self._token} if self._token else {}

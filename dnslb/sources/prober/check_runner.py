@@ -48,7 +48,7 @@ from dnslb.sources.prober.result import (
 _WRITE_EVENTS = select.EPOLLOUT | select.EPOLLONESHOT
 _READ_EVENTS = select.EPOLLIN | select.EPOLLONESHOT
 _REDIRECTED = CheckResult(None, Reason("other", "redirected"))
-BATCH_MAX = 128
+EPOLL_EVENTS_MAX = 128
 """The maximum number of epoll events per `collect`, which blocks the event loop for a few ms."""
 
 K = TypeVar("K")
@@ -77,7 +77,7 @@ class CheckRunner(Generic[K]):
         except OSError as error:
             raise LocalError(f"health checks cannot start: {error.strerror}") from error
         self.checks_by_fd: dict[int, _TcpCheck[K] | _HttpCheck[K]] = {}
-        self.ended: list[tuple[K, _TaskCheck[K], CheckResult | None]] = []
+        self.ended_checks: list[tuple[K, _TaskCheck[K], CheckResult | None]] = []
         self.idle_connections = IdleConnections[K](self.epoll)
         self.handshake_limiter = HandshakeLimiter()
         self.pacer = RequestPacer()
@@ -131,7 +131,7 @@ class CheckRunner(Generic[K]):
                 return self._connect(key, monitor, names, sends_request=False)
             case "epoll-http" if self.pacer.servers and self.pacer.is_paced(monitor, mono_s()):
                 return self._start_task(key, monitor, names)
-            case "epoll-http" if http.expression_of(monitor) is None:
+            case "epoll-http" if http.body_regex_of(monitor) is None:
                 return self._connect(key, monitor, names, sends_request=True)
             case "epoll-http" | "task":
                 return self._start_task(key, monitor, names)
@@ -153,7 +153,7 @@ class CheckRunner(Generic[K]):
         """
         request = self.idle_connections.begin(key, monitor, monitor.port) if monitor.hold else None
         try:
-            sock = tcp.begin(monitor.host, monitor.port)
+            sock = tcp.start_connect(monitor.host, monitor.port)
         except CheckFailed as failure:
             return self._end_unstarted(request, failure.result)
         try:
@@ -202,11 +202,11 @@ class CheckRunner(Generic[K]):
         """Return the results that have become available, without blocking.
 
         A result of None asks for that check to be run immediately, for example because its idle
-        connection was closed. One call handles at most `BATCH_MAX` epoll events.
+        connection was closed. One call handles at most `EPOLL_EVENTS_MAX` epoll events.
         """
         results: list[tuple[K, CheckResult | None]] = []
         idle_pool = self.idle_connections
-        for fd, _ in self.epoll.poll(0, BATCH_MAX):
+        for fd, _ in self.epoll.poll(0, EPOLL_EVENTS_MAX):
             if (check := self.checks_by_fd.get(fd)) is None:
                 if (key := idle_pool.handle_readable(fd)) is not None:
                     results.append((key, None))
@@ -215,8 +215,8 @@ class CheckRunner(Generic[K]):
             else:
                 results.append((check.key, check.finish(idle_pool)))
         idle_pool.close_blocking_connections()
-        results += [(key, result) for key, task, result in self.ended if not task.cancelled]
-        self.ended.clear()
+        results += [(key, result) for key, task, result in self.ended_checks if not task.cancelled]
+        self.ended_checks.clear()
         return results
 
     def _advance_http(
@@ -271,7 +271,7 @@ class _TcpCheck(_EpollCheck[K]):
 
     def finish(self, idle_pool: IdleConnections[K]) -> CheckResult:
         """Return the result once the socket is writable, and close or keep the connection."""
-        result, request = tcp.finish(self.sock, self.monitor.port), self.tracked_request
+        result, request = tcp.finish_connect(self.sock, self.monitor.port), self.tracked_request
         # The socket's one-shot event has fired, so it need not be unregistered.
         del self.runner.checks_by_fd[self.fd]
         if not result.healthy:
@@ -310,7 +310,7 @@ class _HttpCheck(_EpollCheck[K]):
         """Handle one epoll event; return the result, a redirect target, or None to keep waiting."""
         try:
             if (exchange := self._exchange) is None:
-                result = tcp.finish(self.sock, self.monitor.port)
+                result = tcp.finish_connect(self.sock, self.monitor.port)
                 if not result.healthy:
                     return result
                 exchange = self._begin()
@@ -392,7 +392,7 @@ class _TaskCheck(Generic[K]):
     _request: tuple[AdmittedRequest, float] | None = None
     _tracked: TrackedRequest[K] | None = None
     _delayed_s: float = 0.0
-    _waits_since: float | None = None
+    _wait_started_at: float | None = None
     _should_repeat: bool = False
 
     def cancel(self) -> None:
@@ -417,9 +417,9 @@ class _TaskCheck(Generic[K]):
                 self._runner.pacer.note_failure(self._monitor, result.reason, mono_s())
             if self._end_request(result.healthy):
                 result = RETRY_RESULT
-            self._runner.ended.append((self._key, self, result))
+            self._runner.ended_checks.append((self._key, self, result))
             if self._should_repeat:
-                self._runner.ended.append((self._key, self, None))
+                self._runner.ended_checks.append((self._key, self, None))
             self._runner.wake()
             return
         self._end_request(None)
@@ -434,7 +434,7 @@ class _TaskCheck(Generic[K]):
                 result = await self._check(CheckContext(trust_store, names))
             finally:
                 limiter.release_on_behalf_of(self)
-            self._runner.ended.append((self._key, self, result))
+            self._runner.ended_checks.append((self._key, self, result))
             self._runner.wake()
 
     async def _check(self, context: CheckContext) -> CheckResult:
@@ -447,7 +447,7 @@ class _TaskCheck(Generic[K]):
 
     @property
     def delayed_s(self) -> float:
-        waited_s = 0.0 if self._waits_since is None else mono_s() - self._waits_since
+        waited_s = 0.0 if self._wait_started_at is None else mono_s() - self._wait_started_at
         return self._delayed_s + waited_s
 
     @property
@@ -462,7 +462,7 @@ class _TaskCheck(Generic[K]):
     async def wait_for_server(self, port: int) -> None:
         host_port = (self._monitor.host, port)
         with self._track_delay():
-            request = await self._runner.handshake_limiter.enter(
+            request = await self._runner.handshake_limiter.admit(
                 self, host_port, self._monitor.timeout_s
             )
         self._request = request, self._delayed_s
@@ -477,13 +477,13 @@ class _TaskCheck(Generic[K]):
 
     @contextlib.contextmanager
     def _track_delay(self) -> Iterator[None]:
-        self._waits_since = began_at = mono_s()
+        self._wait_started_at = began_at = mono_s()
         if self._tracked is not None:
             self._tracked.is_delayed = True
         try:
             yield
         finally:
-            self._waits_since, delayed_s = None, mono_s() - began_at
+            self._wait_started_at, delayed_s = None, mono_s() - began_at
             self._delayed_s += delayed_s
             if self._tracked is not None:
                 self._tracked.is_delayed = False
@@ -510,7 +510,7 @@ class _TaskCheck(Generic[K]):
         if self._request is not None:
             request, delayed_s = self._request
             self._request = None
-            self._runner.handshake_limiter.leave(self, request, self._delayed_s - delayed_s)
+            self._runner.handshake_limiter.release(self, request, self._delayed_s - delayed_s)
         if self._tracked is None:
             return False
         return self._runner.idle_connections.end(

@@ -33,7 +33,7 @@ class _DrainingConnection:
     """A connection whose remaining response is being read and discarded before it is closed."""
 
     sock: socket.socket
-    ends_at: float
+    deadline: float
     bytes_left: int = BYTES_MAX
 
     def is_drained(self) -> bool:
@@ -93,7 +93,7 @@ class GracefulCloser:
     @property
     def due_at(self) -> float:
         """The monotonic time at which `expire` must next be called."""
-        return next((connection.ends_at for connection in self._by_fd.values()), math.inf)
+        return next((connection.deadline for connection in self._by_fd.values()), math.inf)
 
     def expire(self) -> None:
         """Close the connections whose drain time has run out."""

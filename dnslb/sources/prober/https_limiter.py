@@ -21,13 +21,13 @@ LIMIT_GROWTH = 0.5
 
 Faster growth would overshoot before the first late response arrives.
 """
-CAREFUL_GROWTH = 8.0
+SLOW_GROWTH_STEP = 8.0
 """How much the concurrency limit grows per round trip once an overload is near.
 
 That is the case when the limit is above half of its value at the last overload.
 """
 LATE_SCORE_MAX = 3.0
-LATE_SHARE = 0.125
+LATE_SCORE_DECREMENT = 0.125
 """The amount by which each timely response reduces the count of late responses.
 
 The concurrency limit is halved when that count reaches `LATE_SCORE_MAX`. The reduction keeps a few
@@ -57,10 +57,10 @@ class HandshakeLimiter:
     `take_turn` admits one task per event loop iteration, so that a handshake delays only the next
     handshake.
 
-    `enter` and `leave` limit how many requests wait for their servers. The limit grows while
+    `admit` and `release` limit how many requests wait for their servers. The limit grows while
     responses are timely, and is halved when several are late. A response is late if it takes at
     least half of its timeout and twice the endpoint's baseline latency. Unreachable hosts do not
-    count, because `enter` is called after connecting.
+    count, because `admit` is called after connecting.
     """
 
     def __init__(self) -> None:
@@ -79,7 +79,7 @@ class HandshakeLimiter:
 
     @property
     def backlog(self) -> int:
-        """The number of checks that are waiting in `take_turn` or `enter`."""
+        """The number of checks that are waiting in `take_turn` or `admit`."""
         waiter_count = self._lock.statistics().tasks_waiting if self._lock.locked() else 0
         if self._slots.available_tokens <= 0:
             waiter_count += self._slots.statistics().tasks_waiting
@@ -96,12 +96,12 @@ class HandshakeLimiter:
         """Forget the baseline latencies of all targets that are not in ``servers``."""
         self._baseline_s = {key: s for key, s in self._baseline_s.items() if key in servers}
 
-    async def enter(self, borrower: object, server: HostPort, timeout_s: float) -> AdmittedRequest:
-        """Wait until the limit admits another request. The caller must call `leave` afterwards."""
+    async def admit(self, borrower: object, server: HostPort, timeout_s: float) -> AdmittedRequest:
+        """Wait until the limit admits another request. The caller must call `release` afterwards."""
         await self._slots.acquire_on_behalf_of(borrower)
         return AdmittedRequest(server, mono_s(), timeout_s)
 
-    def leave(self, borrower: object, request: AdmittedRequest, delayed_s: float) -> None:
+    def release(self, borrower: object, request: AdmittedRequest, delayed_s: float) -> None:
         """Finish a request, and adjust the concurrency limit according to the request's latency.
 
         ``delayed_s`` is how long the response went unread because dnslb was busy; it is subtracted
@@ -114,9 +114,9 @@ class HandshakeLimiter:
         if has_responded:
             self._baseline_s[request.server] = min(latency_s, usual_s * BASELINE_DRIFT or latency_s)
         if has_responded and latency_s < max(request.timeout_s / 2, 2 * usual_s):
-            self._late_score = max(0.0, self._late_score - LATE_SHARE)
+            self._late_score = max(0.0, self._late_score - LATE_SCORE_DECREMENT)
             is_known = self._concurrency < self._known_good_limit
-            self._concurrency += LIMIT_GROWTH if is_known else CAREFUL_GROWTH / self._concurrency
+            self._concurrency += LIMIT_GROWTH if is_known else SLOW_GROWTH_STEP / self._concurrency
         # Count a late response only if its request began after the concurrency limit was last
         # halved. Earlier requests were part of the overload that has already been handled.
         elif request.began_at > self._halved_at:

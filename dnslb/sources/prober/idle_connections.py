@@ -29,7 +29,7 @@ from typing import Generic, TypeVar
 
 from dnslb.model.checks.monitor import Monitor
 from dnslb.net.clock import mono_s
-from dnslb.sources.prober.checks.tcp import begin
+from dnslb.sources.prober.checks.tcp import start_connect
 from dnslb.sources.prober.graceful_close import GracefulCloser
 from dnslb.sources.prober.result import CheckFailed
 
@@ -67,15 +67,15 @@ POLL_GAP_S_MAX = 0.08
 
 A longer gap means that dnslb's event loop stalled, and that responses may be waiting unread.
 """
-CLOSINGS_MAX = 2
-CLOSINGS_COUNTED_MAX = 13
-REFUSAL_CLOSINGS = 7
+EARLY_CLOSES_MAX = 2
+CLOSE_COUNT_MAX = 13
+REFUSAL_PENALTY = 7
 """If an idle connection made a check fail, that counts as this many closed idle connections.
 
 dnslb then keeps no idle connection to that server for about an hour, because clients may have been
 refused too, unnoticed.
 """
-CLOSINGS_DECAY = 0.9
+CLOSE_COUNT_DECAY = 0.9
 """Each server has a count of idle connections that were closed prematurely.
 
 The count is multiplied by this factor whenever an idle connection stays open until dnslb replaces
@@ -248,7 +248,7 @@ class IdleConnections(Generic[K]):
     def _open_trial_connections(self, request: TrackedRequest[K]) -> None:
         with contextlib.suppress(CheckFailed):
             while len(request.trial_socks) < SPARE_CONNECTIONS:
-                request.trial_socks.append(begin(*request.server))
+                request.trial_socks.append(start_connect(*request.server))
 
     def _close_trial_connections(self, request: TrackedRequest[K]) -> None:
         while request.trial_socks:
@@ -287,7 +287,7 @@ class IdleConnections(Generic[K]):
             sock.close()
             return False
         if state.sock is not None:
-            state.close_count *= CLOSINGS_DECAY
+            state.close_count *= CLOSE_COUNT_DECAY
             self._release(state)
         try:
             try:
@@ -321,7 +321,7 @@ class IdleConnections(Generic[K]):
             if state.failing_monitors:
                 state.failing_monitors.discard(monitor)
             if request.is_retry:
-                self._back_off(state, REFUSAL_CLOSINGS)
+                self._back_off(state, REFUSAL_PENALTY)
             elif request.has_made_room:
                 if not state.has_capacity:
                     self._back_off(state)
@@ -335,7 +335,7 @@ class IdleConnections(Generic[K]):
                 if is_connected and not state.has_capacity:
                     # The server may limit its request rate. Every trial check that follows a new
                     # idle connection would then fail, so back off.
-                    self._back_off(state, REFUSAL_CLOSINGS)
+                    self._back_off(state, REFUSAL_PENALTY)
                 if is_connected:
                     state.retry_monitor = monitor
                     return True
@@ -368,7 +368,7 @@ class IdleConnections(Generic[K]):
         except OSError:
             pass  # A reset also means that the server closed the connection.
         key = state.key
-        self._count_closing(state)
+        self._count_early_close(state)
         self._release(state)
         return key
 
@@ -396,23 +396,23 @@ class IdleConnections(Generic[K]):
             # If the server has had spare capacity before, the idle connection may not be why it was
             # slow. So only count this closing; dnslb stops keeping a connection after several.
             if request.state.has_capacity:
-                self._count_closing(request.state)
+                self._count_early_close(request.state)
 
     def _close_to_make_room(self, state: _ServerState[K]) -> None:
         state.evicted_sock = state.sock or state.evicted_sock
         self._release(state)
 
-    def _back_off(self, state: _ServerState[K], close_count: float = CLOSINGS_MAX - 1) -> None:
+    def _back_off(self, state: _ServerState[K], close_count: float = EARLY_CLOSES_MAX - 1) -> None:
         if mono_s() < state.backoff_until:
             return
         state.has_capacity = False
         state.close_count = max(state.close_count, close_count)
-        self._count_closing(state)
+        self._count_early_close(state)
 
-    def _count_closing(self, state: _ServerState[K]) -> None:
-        state.close_count = min(state.close_count + 1, CLOSINGS_COUNTED_MAX)
-        if state.close_count >= CLOSINGS_MAX:
-            backoff_s: float = BACKOFF_S * 2 ** (state.close_count - CLOSINGS_MAX)
+    def _count_early_close(self, state: _ServerState[K]) -> None:
+        state.close_count = min(state.close_count + 1, CLOSE_COUNT_MAX)
+        if state.close_count >= EARLY_CLOSES_MAX:
+            backoff_s: float = BACKOFF_S * 2 ** (state.close_count - EARLY_CLOSES_MAX)
             state.backoff_until = mono_s() + min(backoff_s, BACKOFF_S_MAX)
 
     def _release(self, state: _ServerState[K]) -> None:

@@ -12,12 +12,12 @@ from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.checks.response_origin import OriginNote, OriginSign
 
-BECAME_FILE_S = 86_400.0
+STATIC_FILE_ALERT_S = 86_400.0
 """If a checked page changes from a dynamic response to a static file, dnslb warns for this long.
 
 After that, it assumes that the site is meant to be static.
 """
-SAMPLE_S = 4.5
+SAMPLE_INTERVAL_S = 4.5
 """While a check's responses keep coming from the same kind of source, only one is examined per this
 many seconds, or every fifth if the interval is below 1 s.
 
@@ -34,7 +34,7 @@ class _History:
 
     Only hints that were seen twice in a row count.
     """
-    file_since: float = 0.0
+    static_since: float = 0.0
     note: OriginNote | None = None
     due_at: float = -math.inf
     """When to examine the next response."""
@@ -72,7 +72,7 @@ class OriginTracker:
         history.last_sign, note = sign, history.note
         if is_repeated:
             note = _classify_origin(history, sign, now)
-            history.due_at = now + SAMPLE_S * min(monitor.interval_s, 1.0)
+            history.due_at = now + SAMPLE_INTERVAL_S * min(monitor.interval_s, 1.0)
         elif note is None and sign != "none" and not (sign == "file" and history.was_dynamic):
             note = "cache" if sign == "stale" else sign
         if note == history.note:
@@ -103,6 +103,6 @@ def _classify_origin(history: _History, sign: OriginSign, now: float) -> OriginN
         history.was_dynamic = sign == "none"
         return None if sign == "none" else sign
     if history.note != "became-file":
-        history.file_since = now
-    history.was_dynamic &= now - history.file_since < BECAME_FILE_S
+        history.static_since = now
+    history.was_dynamic &= now - history.static_since < STATIC_FILE_ALERT_S
     return "became-file" if history.was_dynamic else "file"

@@ -22,7 +22,7 @@ PACING_DURATION_S = 600.0
 
 @dataclass(slots=True)
 class _Server:
-    next_at: float
+    next_slot_at: float
     until: float
 
 
@@ -36,25 +36,25 @@ class RequestPacer:
         """Start pacing a server if ``reason`` may be its rate limit."""
         server = self.servers.get(monitor.host)
         if reason.may_be_rate_limit:
-            next_at = max(now + _gap_s(monitor), server.next_at if server else now)
+            next_at = max(now + _gap_s(monitor), server.next_slot_at if server else now)
             self.servers[monitor.host] = _Server(next_at, now + PACING_DURATION_S)
         elif server is not None and reason.kind == "refused":
-            server.next_at = now  # The request did not arrive, so the next one need not wait.
+            server.next_slot_at = now  # The request did not arrive, so the next one need not wait.
 
     def is_paced(self, monitor: Monitor, now: float) -> bool:
         """Return whether a request that starts now would be given a turn."""
         server = self.servers.get(monitor.host)
-        return server is not None and server.next_at - WAIT_S_MAX <= now < server.until
+        return server is not None and server.next_slot_at - WAIT_S_MAX <= now < server.until
 
     def reserve_slot(self, monitor: Monitor, now: float) -> float:
         """Reserve the next turn at the monitor's server, and return how long to wait for it."""
         if not self.is_paced(monitor, now):
             return 0.0
         server = self.servers[monitor.host]
-        if server.next_at > now:
+        if server.next_slot_at > now:
             server.until = now + PACING_DURATION_S
-        slot_at = max(now, server.next_at)
-        server.next_at = slot_at + _gap_s(monitor)
+        slot_at = max(now, server.next_slot_at)
+        server.next_slot_at = slot_at + _gap_s(monitor)
         return slot_at - now
 
     def forget_expired(self, now: float) -> None:

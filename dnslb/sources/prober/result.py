@@ -121,12 +121,12 @@ _DELAYED_LOCAL_ERRNOS = frozenset(
 
 def immediate_error_result(code: int) -> CheckResult:
     """Return the check result for an errno raised directly by ``socket`` or ``connect``."""
-    return _remote_error_result(code) if code in _IMMEDIATE_REMOTE_ERRNOS else _local(code)
+    return _remote_error_result(code) if code in _IMMEDIATE_REMOTE_ERRNOS else _local_error(code)
 
 
 def delayed_error_result(code: int) -> CheckResult:
     """Return the check result for an errno on a pending or established connection."""
-    return _local(code) if code in _DELAYED_LOCAL_ERRNOS else _remote_error_result(code)
+    return _local_error(code) if code in _DELAYED_LOCAL_ERRNOS else _remote_error_result(code)
 
 
 def failed(text: str) -> CheckResult:
@@ -148,5 +148,5 @@ def _remote_error_result(code: int) -> CheckResult:
     return _REMOTE_ERROR_RESULTS.get(code) or failed(os.strerror(code).lower())
 
 
-def _local(code: int) -> CheckResult:
+def _local_error(code: int) -> CheckResult:
     return not_checked(_LOCAL_ERROR_TEXTS.get(code) or os.strerror(code).lower())

@@ -27,13 +27,13 @@ from dnslb.model.checks.exec_check import EXEC
 from dnslb.model.checks.http_options import AGENT_CERTIFICATE, HttpOptions, Method, SourcedValue
 from dnslb.model.checks.monitor import Monitor, ProxyVersion
 from dnslb.model.checks.response_origin import OriginNote
-from dnslb.model.checks.service_protocols import Role, service_named
+from dnslb.model.checks.service_protocols import Role, service_for_scheme
 from dnslb.model.cname import CnameCheck
 from dnslb.model.sanitize_text import MESSAGE_LENGTH_MAX, bounded_message
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 
-MONITORS_TYPE = "application/vnd.dnslb.monitors+json"
-RECHECK_TYPE = "application/vnd.dnslb.doubts+json"
+MONITORS_MEDIA_TYPE = "application/vnd.dnslb.monitors+json"
+RECHECK_MEDIA_TYPE = "application/vnd.dnslb.doubts+json"
 """The media type of a long poll for the ids of monitors that other agents see failing."""
 FORCE_RECHECK = "anew:"
 """The prefix of a monitor id in a long poll response that requests an unconditional recheck.
@@ -46,7 +46,7 @@ SEND_REPORT = "send-report"
 Agents of older releases ignore it as an unknown id.
 """
 RECHECK_HEADER = "x-agent-doubts"
-"""The header on the monitor list by which a receiver announces support for `RECHECK_TYPE`."""
+"""The header on the monitor list by which a receiver announces support for `RECHECK_MEDIA_TYPE`."""
 REASONS_HEADER = "x-agent-reasons"
 """The header on the monitor list by which a receiver announces support for inconclusive results.
 
@@ -96,7 +96,7 @@ class LegacyStatus(msgspec.Struct, gc=False, frozen=True, rename=_FIELDS):
 
 
 class RichStatus(msgspec.Struct, gc=False, frozen=True, rename=_FIELDS, omit_defaults=True):
-    """One entry of a POST in the rich format (`MONITORS_TYPE`)."""
+    """One entry of a POST in the rich format (`MONITORS_MEDIA_TYPE`)."""
 
     id: str
     ip: str
@@ -138,7 +138,7 @@ class WireCname(msgspec.Struct, frozen=True):
 
 
 class RichMonitor(msgspec.Struct, frozen=True):
-    """One entry of a monitor list in the rich format (`MONITORS_TYPE`). Times are in seconds.
+    """One entry of a monitor list in the rich format (`MONITORS_MEDIA_TYPE`). Times are in seconds.
 
     An entry that sets ``http``, ``script`` or ``role`` has its URL in ``check`` instead of ``url``.
     Older agents require ``url``, so they skip such an entry rather than check it incorrectly. They
@@ -203,7 +203,7 @@ class MatchedVotes:
     """How the statuses were matched to monitors."""
     unmatched_count: int = 0
     """The number of statuses that match no monitor."""
-    expiring: Mapping[int, float] = field(default_factory=dict)
+    cert_expiries: Mapping[int, float] = field(default_factory=dict)
     """By monitor index: the Unix time at which the certificate expires, if that is soon."""
     origins: Mapping[int, OriginNote] = field(default_factory=dict)
     """What responds to each HTTP check (such as the application or a cache), by monitor index; see
@@ -235,7 +235,7 @@ class WireMonitors:
         """Whether each ip:port has only one monitor, so that the address identifies it."""
         self._ids = list(monitors.ids)
         self._index_by_id = monitors.index_by_id
-        self.legacy_body = _encode([monitor.plain_url for monitor in legacy_monitors])
+        self.legacy_body = _encode([monitor.go_agent_url for monitor in legacy_monitors])
         # exec checks are never sent: remote agents do not run commands.
         rich_entries = [(i, m) for i, m in enumerate(monitors.monitors) if m.protocol != EXEC]
         ca_entries: dict[str, int] = {}
@@ -272,7 +272,7 @@ class WireMonitors:
                 for status in rich_statuses
                 if status.origin in _ORIGINS and (i := self._index_by_id.get(status.id)) is not None
             }
-            return replace(result, expiring=expiries, origins=origins)
+            return replace(result, cert_expiries=expiries, origins=origins)
         statuses = _decode_or_raise(_decode_statuses, body, "status")
         if len(statuses) == len(self._slots) and (trust_position or self._has_unique_addresses):
             matched_by: MatchedBy = "position" if trust_position else "address"
@@ -280,7 +280,7 @@ class WireMonitors:
                 return _match_in_order(statuses, matched_by)
             if trust_position and self._fit_positions(statuses):
                 pairs = zip(self._slots, statuses, strict=True)
-                return _tally(pairs, len(self.monitors), matched_by)
+                return _tally_votes(pairs, len(self.monitors), matched_by)
         return self._match_addresses(statuses)
 
     def _are_in_order(self, statuses: list[LegacyStatus]) -> bool:
@@ -307,7 +307,7 @@ class WireMonitors:
         lookups = [(self._by_address.get((s.ip, s.port), ()), s) for s in statuses]
         pairs = ((i, status) for targets, status in lookups for i in targets)
         unmatched_count = sum(not targets and not _is_blank(status) for targets, status in lookups)
-        result = _tally(pairs, len(self.monitors), "address", unmatched_count)
+        result = _tally_votes(pairs, len(self.monitors), "address", unmatched_count)
         # A blank status cannot be attributed to a monitor.
         return replace(result, is_complete=not any(map(_is_blank, statuses)))
 
@@ -318,10 +318,10 @@ class WireMonitors:
         index_by_id = self._index_by_id
         lookups = [(index_by_id.get(status.id), status) for status in statuses]
         pairs = [(i, status) for i, status in lookups if i is not None]
-        return _tally(pairs, len(self.monitors), "id", len(lookups) - len(pairs))
+        return _tally_votes(pairs, len(self.monitors), "id", len(lookups) - len(pairs))
 
 
-class Matcher:
+class StatusMatcher:
     """Matches one agent's statuses to monitors, and reuses the result while nothing changes.
 
     Each reuse increments ``counts["unchanged"]``.
@@ -375,7 +375,7 @@ def _match_in_order(statuses: Sequence[AnyStatus], matched_by: MatchedBy) -> Mat
     return MatchedVotes(votes, _reasons((i, statuses[i]) for i in with_message), True, matched_by)
 
 
-def _tally(
+def _tally_votes(
     pairs: Iterable[tuple[int, AnyStatus]], count: int, matched_by: MatchedBy, unmatched: int = 0
 ) -> MatchedVotes:
     """Combine (monitor index, status) pairs into votes; conflicting statuses give unknown."""
@@ -498,7 +498,7 @@ def _to_rich(
         host=monitor.host_header,
         expect=monitor.expect,
         names=_or_unset(names),
-        hold=msgspec.UNSET if monitor.hold == monitor.holds_by_default else monitor.hold,
+        hold=msgspec.UNSET if monitor.hold == monitor.persistent_by_default else monitor.hold,
     )
 
 
@@ -516,7 +516,7 @@ class FetchedMonitorList:
     problems: tuple[str, ...] = ()
 
 
-def read_monitors(body: bytes, *, is_rich: bool, interval_s: float = 1.0) -> FetchedMonitorList:
+def parse_monitors(body: bytes, *, is_rich: bool, interval_s: float = 1.0) -> FetchedMonitorList:
     """Parse a fetched monitor list. ``interval_s`` applies to the legacy format, which has none.
 
     An invalid entry affects only itself: it is never checked and gets no vote. Raises `SourceError`
@@ -585,7 +585,7 @@ def _from_rich(item: RichMonitor, http: HttpOptions | None) -> Monitor:
         fall=item.fall,
         hold=None if item.hold is msgspec.UNSET else item.hold,
         http=http,
-        service=service_named(item.service or ""),  # an unknown service gets a plain TCP check
+        service=service_for_scheme(item.service or ""),  # an unknown service gets a plain TCP check
         role=item.role or None,
         password=SourcedValue("", password) if password else None,
         user=user,
@@ -687,7 +687,7 @@ def encode_recheck_ids(ids: Iterable[str]) -> bytes:
 
 
 def decode_recheck_ids(body: bytes) -> list[str]:
-    """Parse the monitor ids in a `RECHECK_TYPE` response. Raises `SourceError`."""
+    """Parse the monitor ids in a `RECHECK_MEDIA_TYPE` response. Raises `SourceError`."""
     return _decode_or_raise(_decode_ids, body, "doubt")[:RECHECKS_MAX]
 
 

@@ -31,19 +31,19 @@ from dnslb.net.http.server_connection import HttpLimits, HttpStats, RejectionRea
 from dnslb.net.listeners import PeerIdentity, bound_port, open_tcp
 from dnslb.net.tls import ReloadingContext, TlsFiles, TlsListener, server_context
 from dnslb.net.watchable import wait_first
-from dnslb.ports import Alerts, Deliver, Watched
+from dnslb.ports import Alerts, DeliverReport, Observable
 from dnslb.sources.log_throttle import RepeatFilter
 from dnslb.sources.receiver.codec import (
     BODY_BYTES_MAX,
     FORCE_RECHECK,
-    MONITORS_TYPE,
+    MONITORS_MEDIA_TYPE,
     REASONS_HEADER,
     RECHECK_HEADER,
-    RECHECK_TYPE,
+    RECHECK_MEDIA_TYPE,
     RECHECK_WAIT_S,
     RECHECKS_MAX,
     SEND_REPORT,
-    Matcher,
+    StatusMatcher,
     WireMonitors,
     encode_recheck_ids,
 )
@@ -51,8 +51,8 @@ from dnslb.sources.receiver.refusals import RefusedAgents
 
 POSTS_PER_S = 20.0
 POSTS_BURST = 50.0
-LISTS_PER_S = 5.0
-LISTS_BURST = 20.0
+LIST_FETCHES_PER_S = 5.0
+LIST_FETCH_BURST = 20.0
 RECHECK_AGE_S_MAX = 2.0
 """A recheck request expires after this many seconds, because by then the agent's regular checks
 have found the failure too.
@@ -126,7 +126,7 @@ class RecheckQueue:
         self._reader: trio.Event | None = None
 
     def add(self, ids: Iterable[str], now_mono: float) -> None:
-        self._forget_old(now_mono)
+        self._drop_expired(now_mono)
         for id_ in ids:
             if len(self._requested_at) < RECHECKS_MAX:
                 self._requested_at[id_] = now_mono
@@ -140,7 +140,7 @@ class RecheckQueue:
         of an older one may be gone.
         """
         reader = self._reader = trio.Event()
-        self._forget_old(clock.now().mono)
+        self._drop_expired(clock.now().mono)
         if not self._requested_at:
             with trio.move_on_after(RECHECK_WAIT_S):
                 await wait_first(reader, close_event)
@@ -149,7 +149,7 @@ class RecheckQueue:
         monitor_ids, self._requested_at, self._reader = list(self._requested_at), {}, None
         return monitor_ids
 
-    def _forget_old(self, now_mono: float) -> None:
+    def _drop_expired(self, now_mono: float) -> None:
         cutoff = now_mono - RECHECK_AGE_S_MAX
         self._requested_at = {id_: t for id_, t in self._requested_at.items() if t >= cutoff}
 
@@ -167,13 +167,13 @@ class AgentPostHandler:
     def __init__(
         self,
         agent: str,
-        deliver: Deliver,
+        deliver: DeliverReport,
         clock: Clock,
         counts: Counter[str],
         positions_trusted: Callable[[WireMonitors | None], bool],
     ) -> None:
         self.agent = agent
-        self.list_limiter = RequestRateLimiter(LISTS_PER_S, LISTS_BURST)
+        self.list_limiter = RequestRateLimiter(LIST_FETCHES_PER_S, LIST_FETCH_BURST)
         self.fetched_list: WireMonitors | None = None
         """The list that this agent last fetched in the legacy format."""
         self.rechecks = RecheckQueue()
@@ -186,7 +186,7 @@ class AgentPostHandler:
         self._positions_trusted = positions_trusted
         self._fifo_lock = trio.StrictFIFOLock()
         self._pending_post: _PendingPost | None = None
-        self._matcher = Matcher(counts)
+        self._matcher = StatusMatcher(counts)
 
     async def add(
         self, post: Post, get_monitors: Callable[[], WireMonitors], nursery: trio.Nursery
@@ -243,14 +243,14 @@ class AgentPostHandler:
             reasons=match.reasons,
             complete=match.is_complete,
             via="receiver",
-            expiring=match.expiring,
+            expiring=match.cert_expiries,
             origins=match.origins,
         )
 
 
 log = logging.getLogger(__name__)
 
-LIMITS = HttpLimits(
+HTTP_LIMITS = HttpLimits(
     # Let the HTTP server accept one byte more than `BODY_BYTES_MAX`, so that the receiver rejects
     # an oversized body itself, with the same response as the Go healthd.
     body_bytes_max=BODY_BYTES_MAX + 1,
@@ -258,7 +258,7 @@ LIMITS = HttpLimits(
     # closing of an idle connection.
     idle_s=300.0,
 )
-POSITION_SETTLES_S = 120.0
+LIST_PROPAGATION_S = 120.0
 """How long the monitor list must be unchanged before all agents are assumed to have fetched it:
 four of their sync intervals.
 """
@@ -281,7 +281,7 @@ class HealthdReceiver:
         agents: Agents,
         clock: Clock,
         alerts: Alerts,
-        limits: HttpLimits = LIMITS,
+        limits: HttpLimits = HTTP_LIMITS,
     ) -> None:
         self._host = host
         self._port = port
@@ -295,8 +295,8 @@ class HealthdReceiver:
         self._counts: Counter[str] = Counter()
         self._handlers_by_agent: dict[str, AgentPostHandler] = {}
         self._wire_monitors = WireMonitors(MonitorList())
-        self._wire_at_mono: float | None = None
-        self._deliver: Deliver | None = None
+        self._encoded_at_mono: float | None = None
+        self._deliver: DeliverReport | None = None
         self._nursery: trio.Nursery | None = None
         self._server = HttpServer(
             self._handle,
@@ -352,7 +352,7 @@ class HealthdReceiver:
             await listener.aclose()
         self._listeners = ()
 
-    async def run(self, deliver: Deliver, monitors: Watched[MonitorList]) -> None:
+    async def run(self, deliver: DeliverReport, monitors: Observable[MonitorList]) -> None:
         """Serve agents until cancelled. Raises `TlsError` or `ListenError` if it cannot start."""
         await self.open()
         try:
@@ -376,18 +376,18 @@ class HealthdReceiver:
 
     # --------------------------------------------------------------------------- the monitor list
 
-    async def _follow_monitors(self, monitors: Watched[MonitorList], revision: int) -> None:
+    async def _follow_monitors(self, monitors: Observable[MonitorList], revision: int) -> None:
         while True:
             value = await monitors.wait_changed(revision)
             revision = monitors.revision
             await self._encode_monitor_list(value)
 
     async def _encode_monitor_list(self, monitors: MonitorList) -> None:
-        if self._wire_at_mono is not None and monitors == self._wire_monitors.monitors:
+        if self._encoded_at_mono is not None and monitors == self._wire_monitors.monitors:
             return
         # Encode in a thread, because ten thousand monitors would stall the event loop.
         wire_monitors = await trio.to_thread.run_sync(WireMonitors, monitors)
-        self._wire_monitors, self._wire_at_mono = wire_monitors, self._clock.now().mono
+        self._wire_monitors, self._encoded_at_mono = wire_monitors, self._clock.now().mono
 
     def _positions_trusted(self, fetched_list: WireMonitors | None) -> bool:
         """Return whether an agent's legacy statuses may be matched to monitors by position.
@@ -395,9 +395,9 @@ class HealthdReceiver:
         The agent must have the current list: either it fetched it here, or the list is old enough
         to have been fetched elsewhere.
         """
-        assert self._wire_at_mono is not None
-        list_age_s = self._clock.now().mono - self._wire_at_mono
-        return fetched_list is self._wire_monitors or list_age_s >= POSITION_SETTLES_S
+        assert self._encoded_at_mono is not None
+        list_age_s = self._clock.now().mono - self._encoded_at_mono
+        return fetched_list is self._wire_monitors or list_age_s >= LIST_PROPAGATION_S
 
     # ------------------------------------------------------------------------------- the requests
 
@@ -414,13 +414,13 @@ class HealthdReceiver:
             )
             self._handlers_by_agent[name] = handler
         if request.method == "GET":
-            if _accepts(request, RECHECK_TYPE):
+            if _accepts_type(request, RECHECK_MEDIA_TYPE):
                 return await self._handle_recheck_poll(request, handler)
             return self._serve_monitor_list(request, handler)
         if not 1 <= len(request.body) <= BODY_BYTES_MAX:
             message = f"Expected a body of 1 to {BODY_BYTES_MAX} bytes."
             raise self._refusal("length", 400, message)
-        is_rich = _media_type(request.headers.get("content-type", "")) == MONITORS_TYPE
+        is_rich = _media_type(request.headers.get("content-type", "")) == MONITORS_MEDIA_TYPE
         handler.must_request_report = False
         await self._add_post(handler, Post(request.body, is_rich, arrival_time))
         return Response()
@@ -487,7 +487,7 @@ class HealthdReceiver:
             handler.must_request_report = False
             handler.rechecks.add([SEND_REPORT], self._clock.now().mono)
         ids = await handler.rechecks.wait(request.closing, self._clock)
-        return Response(body=encode_recheck_ids(ids), content_type=RECHECK_TYPE)
+        return Response(body=encode_recheck_ids(ids), content_type=RECHECK_MEDIA_TYPE)
 
     def _serve_monitor_list(self, request: ServerRequest, handler: AgentPostHandler) -> Response:
         if not handler.list_limiter.take(self._clock.now().mono):
@@ -495,9 +495,9 @@ class HealthdReceiver:
             raise self._refusal("too_fast", 429, "Monitor list requests are too frequent.", headers)
         self._counts["lists"] += 1
         wire = self._wire_monitors
-        if _accepts(request, MONITORS_TYPE):
+        if _accepts_type(request, MONITORS_MEDIA_TYPE):
             features = ((RECHECK_HEADER, "yes"), (REASONS_HEADER, "yes"))
-            return Response(body=wire.rich_body, content_type=MONITORS_TYPE, headers=features)
+            return Response(body=wire.rich_body, content_type=MONITORS_MEDIA_TYPE, headers=features)
         handler.fetched_list = wire
         if wire.omitted_urls:
             self._warn(
@@ -566,7 +566,7 @@ def _media_type(header: str) -> str:
     return header.partition(";")[0].strip().lower()
 
 
-def _accepts(request: ServerRequest, media_type: str) -> bool:
+def _accepts_type(request: ServerRequest, media_type: str) -> bool:
     accepted_types = request.headers.get("accept", "").split(",")
     return any(_media_type(part) == media_type for part in accepted_types)
 

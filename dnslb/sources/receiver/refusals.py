@@ -24,7 +24,7 @@ NAMES_MAX = 100
 
 @dataclass(frozen=True, slots=True)
 class _Refusal:
-    account: Hashable
+    limit_key: Hashable
     at_mono: float
 
 
@@ -50,7 +50,7 @@ class RefusedAgents:
 
     def record_accepted(self, name: str, account: Hashable) -> None:
         refusal = self._refusals.get(name)
-        if refusal is not None and refusal.account == account:
+        if refusal is not None and refusal.limit_key == account:
             self._clear(name)
 
     async def run(self) -> None:

@@ -26,7 +26,7 @@ from dnslbctl.text.output import Line, count, sanitize
 
 HELD_RETURN = Kind.HELD_RETURN
 """The kind of alert for recovered addresses that need approval to be published again."""
-APPROVED_MAX = 100
+CHANGE_IDS_MAX = 100
 """The maximum number of change ids in one command."""
 
 
@@ -70,7 +70,7 @@ def bulk_approval_form(summary: str, held_changes: Sequence[messages.Change]) ->
 def approval_form(change: messages.Change, model: ViewModel) -> ApprovalForm:
     """Build the form for one held change, with an option to include all others."""
     other_ids = [c["id"] for c in model.changes if c["state"] == "held" and c["id"] != change["id"]]
-    ids = (change["id"], *other_ids[: APPROVED_MAX - 1])
+    ids = (change["id"], *other_ids[: CHANGE_IDS_MAX - 1])
     reason: Line = [(sanitize(change["reason"]), "")]
     target = [record_heading(change), *difference_lines(change), reason]
     fields = [Field("act", "action", "drop", choices=_CHOICES)]

@@ -94,7 +94,7 @@ class Form(ABC):
     target: tuple[Line, ...] = ()
     """The description of the form's target, shown above the fields."""
     fields: tuple[Field, ...] = ()
-    button: str = "Submit"
+    submit_label: str = "Submit"
     is_risky: bool = False
     """Whether the form gets a warning frame."""
 

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from dnslbctl.console.connection import DaemonConnection
     from dnslbctl.console.forms.base import FormEvaluation, FormRequest, RowRequest
 
-CONCURRENT_MAX = 8
+PARALLEL_REQUESTS_MAX = 8
 """The maximum number of concurrent requests. Each blocks until its command has taken effect."""
 
 
@@ -35,7 +35,7 @@ async def send(client: DaemonConnection, evaluation: FormEvaluation) -> Sequence
     if not evaluation.parts:
         message = await _send(client, evaluation.request, evaluation.wait_s)
         return [Outcome(sentence) for sentence in message]
-    slots = asyncio.Semaphore(CONCURRENT_MAX)
+    slots = asyncio.Semaphore(PARALLEL_REQUESTS_MAX)
 
     async def send_part(part: RowRequest) -> Outcome | Failed:
         async with slots:

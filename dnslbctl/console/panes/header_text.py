@@ -15,18 +15,18 @@ from dnslbctl.console.rows import REVIEW_LABEL, RowFormatter
 from dnslbctl.console.terminal.styles import TextStyler
 from dnslbctl.console.widgets.styled_text import CLICK_ACTION
 
-Hint = tuple[str, str, str]
+KeyHint = tuple[str, str, str]
 """One entry of the key bar: key, label and action."""
 
-_MORE_HINTS: tuple[Hint, ...] = (
+_MORE_HINTS: tuple[KeyHint, ...] = (
     ("/", "Filter", "filter"),
     (":", "More", "palette"),
     ("?", "Help", "help"),
     ("q", "Quit", "quit"),
 )
-_OPTIONAL_HINTS: tuple[Hint, ...] = (("space", "Mark", "mark"), ("e", "Save as text", "save"))
+_OPTIONAL_HINTS: tuple[KeyHint, ...] = (("space", "Mark", "mark"), ("e", "Save as text", "save"))
 """Key hints that are shown only if there is room."""
-_HINTS: dict[str, tuple[Hint, ...]] = {
+_HINTS: dict[str, tuple[KeyHint, ...]] = {
     "now": (("w", "Why", "why"), ("p", "Pause", "pause")),
     "endpoints": (
         ("d", "Drain", "drain"),
@@ -83,9 +83,9 @@ class BarRenderer:
             text.append(styler.displayable(span_text), styler.style(span_tone))
         text.append(" " * max(width - text.cell_len - len(clock) - 1, 1))
         text.append(clock, styler.style("dim"))
-        return self._fit(text, width)
+        return self._truncate(text, width)
 
-    def tabs(self, width: int, active_pane: str) -> Text:
+    def tab_bar(self, width: int, active_pane: str) -> Text:
         """Render the tab bar, dropping row counts, then spacing, then problem indicators until it
         fits.
         """
@@ -98,9 +98,9 @@ class BarRenderer:
             text = self._tabs(active_pane, gap, show_counts=show_counts, problems=problems)
             if text.cell_len <= width:
                 return text
-        return self._fit(self._tabs(active_pane, 0, show_counts=False, problems=False), width)
+        return self._truncate(self._tabs(active_pane, 0, show_counts=False, problems=False), width)
 
-    def _fit(self, text: Text, width: int) -> Text:
+    def _truncate(self, text: Text, width: int) -> Text:
         """Cut a bar that is too wide, and mark the cut."""
         if text.cell_len > width:
             text.truncate(max(width - 1, 0))
@@ -154,7 +154,7 @@ class BarRenderer:
                 return fitting_text
         return text
 
-    def _hints(self, pane: str, *, uses_raft: bool, step: str, marked: int) -> tuple[Hint, ...]:
+    def _hints(self, pane: str, *, uses_raft: bool, step: str, marked: int) -> tuple[KeyHint, ...]:
         """Return the hints for a pane's own keys; the parameters are those of `key_bar`."""
         hints = _HINTS[pane] if pane != "members" or uses_raft else ()
         if self._read_only:

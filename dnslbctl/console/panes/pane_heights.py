@@ -13,7 +13,7 @@ class HeightDemand(NamedTuple):
     full: int
 
 
-def allocate(lines: int, demands: Sequence[HeightDemand]) -> list[int]:
+def allocate_heights(lines: int, demands: Sequence[HeightDemand]) -> list[int]:
     """Return a height for each pane, such that the heights add up to `lines`.
 
     Each pane first gets its minimum; if even those do not fit, the tallest panes shrink. The

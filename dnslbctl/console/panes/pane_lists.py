@@ -46,7 +46,7 @@ class PaneLists:
         """The panes whose row lists must be rebuilt."""
         self._sorts = {pane: next(iter(sorts)) for pane, sorts in row_filter_sort.SORTS.items()}
         self.filters: dict[str, str] = {}
-        self._jumps: dict[str, tuple[Hashable, tuple[str, str], str]] = {}
+        self._alert_jumps: dict[str, tuple[Hashable, tuple[str, str], str]] = {}
         """For each pane, the row that the user jumped to from an alert, with that alert's key and
         start time.
         """
@@ -169,7 +169,7 @@ class PaneLists:
         """Select a row in a pane, and remember which alert led there."""
         alert = self._rows.find_alert(alert_key)
         if self.panes[pane].rows.select(row_key) and alert is not None:
-            self._jumps[pane] = (row_key, alert_key, alert["since"])
+            self._alert_jumps[pane] = (row_key, alert_key, alert["since"])
 
     def reset_cursor_if_resolved(self, pane: str) -> None:
         """Move the cursor to the most urgent row if the alert that the user jumped from has
@@ -178,7 +178,7 @@ class PaneLists:
         This is called only when the user enters the pane. Moving the cursor in the active pane
         could make the next key act on the wrong row.
         """
-        row_key, alert_key, alert_since = self._jumps.pop(pane, (None, ("", ""), ""))
+        row_key, alert_key, alert_since = self._alert_jumps.pop(pane, (None, ("", ""), ""))
         rows = self.panes[pane].rows
         if row_key is None or rows.key != row_key:
             return
@@ -186,4 +186,4 @@ class PaneLists:
         if alert is None or alert["since"] != alert_since:
             rows.action_edge(to_end=False)
         else:
-            self._jumps[pane] = (row_key, alert_key, alert_since)
+            self._alert_jumps[pane] = (row_key, alert_key, alert_since)

@@ -28,11 +28,11 @@ from dnslbctl.console.widgets.text_input import TextInput
 from dnslbctl.text.output import Line, sanitize
 
 State = Literal["opening", "open", "sent", "done"]
-Evaluate = Callable[[Form, dict[str, str]], FormEvaluation]
+FormEvaluator = Callable[[Form, dict[str, str]], FormEvaluation]
 Send = Callable[[FormEvaluation], Awaitable[Sequence[Outcome]]]
 FetchDefault = Callable[[], Awaitable[tuple[str, str] | None]]
 _YES_INPUTS = ("y", "yes")
-_OUTCOMES_MAX = 6
+_OUTCOME_LINES_MAX = 6
 """The maximum number of outcome lines in the footer; more would hide its button at 80 x 24."""
 ROOMY_LINES = 20
 """The minimum terminal height for blank lines between fields."""
@@ -70,7 +70,7 @@ class FormScreen(OverlayScreen):
         self,
         form: Form,
         styler: TextStyler,
-        evaluate: Evaluate,
+        evaluate: FormEvaluator,
         send: Send,
         fetch_default: FetchDefault | None = None,
     ) -> None:
@@ -90,17 +90,17 @@ class FormScreen(OverlayScreen):
             with VerticalScroll(id="body", can_focus=False):
                 yield StyledText(self._styler, name="what")
                 for field in self.form.fields:
-                    yield from self._row(field)
-                yield from self._row(Field(CONFIRM, "confirm", hint="y/N"))
+                    yield from self._compose_field(field)
+                yield from self._compose_field(Field(CONFIRM, "confirm", hint="y/N"))
                 yield StyledText(self._styler, name="so")
                 yield StyledText(self._styler, name="verb")
             with Vertical(id="foot"):
                 yield StyledText(self._styler, name="verdict")
                 with Horizontal(id="buttons"):
                     yield Button("Cancel", id="cancel", compact=True)
-                    yield Button(self.form.button, id="do", compact=True)
+                    yield Button(self.form.submit_label, id="do", compact=True)
 
-    def _row(self, field: Field) -> ComposeResult:
+    def _compose_field(self, field: Field) -> ComposeResult:
         with Horizontal(classes="field", id=f"row-{field.name}"):
             yield Label(field.label)
             if field.choices:
@@ -175,7 +175,7 @@ class FormScreen(OverlayScreen):
         cli_line = [[("$ ", "dim"), (evaluation.cli_line, "dim")]] if evaluation.cli_line else []
         self.query_one("#verb", StyledText).show(cli_line)
         self.query_one("#do", Button).disabled = bool(evaluation.blocker or input_error)
-        self.call_after_refresh(self._fit)
+        self.call_after_refresh(self._fit_body)
 
     def _is_fully_mounted(self) -> bool:
         dom_ids = ("body", "what", "so", CONFIRM, f"row-{CONFIRM}", "foot", "verdict", "verb", "do")
@@ -232,11 +232,11 @@ class FormScreen(OverlayScreen):
 
     def on_resize(self) -> None:
         self.set_class(self.size.height < ROOMY_LINES, "low")
-        self.call_after_refresh(self._fit)
+        self.call_after_refresh(self._fit_body)
         if self.focused is not None:
             self.call_after_refresh(self.focused.scroll_visible, animate=False)
 
-    def _fit(self) -> None:
+    def _fit_body(self) -> None:
         """Limit the body to the height that the footer leaves, and show a hint if it scrolls."""
         if not self._is_fully_mounted():
             return
@@ -333,9 +333,9 @@ class FormScreen(OverlayScreen):
         for selector in ("#so", "#verb", "#do", ".field"):
             for widget in self.query(selector):
                 widget.display = False
-        self._show("#verdict", lines[:_OUTCOMES_MAX])
+        self._show("#verdict", lines[:_OUTCOME_LINES_MAX])
         # Lines that do not fit in the footer go into the form's scrollable body.
-        if extra_lines := lines[_OUTCOMES_MAX:]:
+        if extra_lines := lines[_OUTCOME_LINES_MAX:]:
             self._show("#so", extra_lines)
         cancel_button = self.query_one("#cancel", Button)
         cancel_button.label = "Close"
@@ -345,7 +345,7 @@ class FormScreen(OverlayScreen):
         return self.is_attached and self.app.screen is self
 
     def _notify_outcome(self, lines: list[Line], severity: Literal["information", "error"]) -> None:
-        text = "\n".join("".join(part for part, _ in line) for line in lines[:_OUTCOMES_MAX])
+        text = "\n".join("".join(part for part, _ in line) for line in lines[:_OUTCOME_LINES_MAX])
         title = self.form.title
         self.app.notify(
             self._styler.displayable(text), title=title, severity=severity, timeout=15, markup=False

@@ -17,7 +17,7 @@ from dnslbctl.console import background
 from dnslbctl.console.screens.base import OverlayScreen
 from dnslbctl.text.output import sanitize
 
-Fetch = Callable[[int], Awaitable[Text]]
+FetchPage = Callable[[int], Awaitable[Text]]
 
 
 class Page(OverlayScreen):
@@ -29,7 +29,7 @@ class Page(OverlayScreen):
         Binding("up,k", "scroll(-1)", show=False),
     ]
 
-    def __init__(self, title: str, fetch: Fetch) -> None:
+    def __init__(self, title: str, fetch: FetchPage) -> None:
         super().__init__()
         self._title = title
         self._fetch = fetch

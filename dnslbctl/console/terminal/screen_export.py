@@ -11,7 +11,7 @@ from dnslb.api.codec import to_time
 _BORDER_TO_SPACE = str.maketrans(dict.fromkeys("│┃╭╮╰╯", " "))
 
 
-def text_of(screen: Screen[object]) -> str:
+def screen_text(screen: Screen[object]) -> str:
     """Return the screen's text, without the vertical borders of panes."""
     strips = screen._compositor.render_strips(screen.size)
     return "".join(f"{strip.text.translate(_BORDER_TO_SPACE).rstrip()}\n" for strip in strips)

@@ -27,7 +27,7 @@ class Palette:
     foreground: str
     muted: str
     """The colour of secondary text."""
-    quiet: str
+    border: str
     """The colour of borders and disabled keys."""
     blue: str
     orange: str
@@ -43,7 +43,7 @@ DARK = Palette(
     field="#0f1318",
     foreground="#d7dde4",
     muted="#96a3b0",
-    quiet="#3d4a57",
+    border="#3d4a57",
     blue="#56b4e9",
     orange="#e69f00",
     vermilion="#ff7043",
@@ -57,7 +57,7 @@ LIGHT = Palette(
     field="#edf1f5",
     foreground="#1b232b",
     muted="#5a6672",
-    quiet="#b3bec9",
+    border="#b3bec9",
     blue="#0063a3",
     orange="#855400",
     vermilion="#b83200",
@@ -77,7 +77,7 @@ def _colour_styles(palette: Palette) -> dict[str, str]:
         "bold": "bold",
         "head": f"bold {palette.muted}",
         "key": f"bold {palette.blue}",
-        "off": palette.quiet,
+        "off": palette.border,
     }
 
 

@@ -13,11 +13,11 @@ def name_of(palette: Palette) -> str:
     return next(name for name, candidate in PALETTES.items() if candidate is palette)
 
 
-def variables(palette: Palette) -> dict[str, str]:
+def css_variables(palette: Palette) -> dict[str, str]:
     """Return the custom CSS variables that app.tcss uses."""
     return {
         "muted": palette.muted,
-        "quiet": palette.quiet,
+        "quiet": palette.border,
         "field": palette.field,
         "cursor-ground": palette.cursor,
     }
@@ -38,7 +38,7 @@ def themes() -> list[Theme]:
             panel=palette.panel,
             foreground=palette.foreground,
             dark=palette is DARK,
-            variables=variables(palette),
+            variables=css_variables(palette),
         )
         for name, palette in PALETTES.items()
     ]

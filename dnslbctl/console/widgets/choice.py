@@ -39,16 +39,16 @@ class Choice(Widget, can_focus=True):
     def value(self) -> str:
         return self._options[self.chosen][0]
 
-    def _fits(self, width: int) -> bool:
+    def _fits_one_line(self, width: int) -> bool:
         """Return whether all options fit on one line."""
         mark_width = 2 if self._styler.unicode else 4
         return sum(len(label) + mark_width + 3 for label in self._labels) - 3 <= width
 
     def get_content_height(self, container: Size, viewport: Size, width: int) -> int:
-        return 1 if self._fits(width) else min(len(self._options), LINES_MAX)
+        return 1 if self._fits_one_line(width) else min(len(self._options), LINES_MAX)
 
     def render(self) -> Text:
-        fits_one_line = self._fits(self.size.width)
+        fits_one_line = self._fits_one_line(self.size.width)
         count = len(self._options)
         start, end = 0, count
         if not fits_one_line:
@@ -58,14 +58,14 @@ class Choice(Widget, can_focus=True):
         for i in range(start, end):
             if i > start:
                 text.append("   " if fits_one_line else "\n")
-            self._append(text, i)
+            self._append_option(text, i)
             if i == start > 0:
                 text.append(f"   {start} more above", self._styler.style("dim"))
             if i == end - 1 < count - 1:
                 text.append(f"   {count - end} more below", self._styler.style("dim"))
         return text
 
-    def _append(self, text: Text, i: int) -> None:
+    def _append_option(self, text: Text, i: int) -> None:
         on_mark, off_mark = ("●", "○") if self._styler.unicode else ("(*)", "( )")
         is_chosen = i == self.chosen
         tone = ("key" if self.has_focus else "bold") if is_chosen else "dim"

@@ -89,9 +89,9 @@ class Pane(Vertical):
         )
 
     def on_resize(self) -> None:
-        self.fit()
+        self.fit_list_height()
 
-    def fit(self) -> None:
+    def fit_list_height(self) -> None:
         """Shrink the list to the height of its rows, if this pane gives its spare lines to the
         details.
         """

@@ -42,9 +42,9 @@ if TYPE_CHECKING:
 WHEEL_ROWS = 3
 NAME_MAX = 40
 """The length to which a long name in a sentence may be abbreviated; most addresses are shorter."""
-FREEZE_S = 3.0
+ORDER_FREEZE_S = 3.0
 """Seconds for which the list keeps its order after the user moves the cursor."""
-JUMPED_S = 1.5
+ROW_SHIFT_GUARD_S = 1.5
 """For this many seconds after an update moves another row under the cursor, a key press is assumed
 to be meant for the previous row.
 """
@@ -141,9 +141,9 @@ class RowList(Widget, can_focus=True):
         self._is_worst = is_worst
         self._marked_keys = marked_keys
         self._clock = clock
-        self._used_at = self._jumped_at = -math.inf
+        self._last_input_at = self._row_shifted_at = -math.inf
         self._is_moved = False
-        self._thumb = "┃" if styler.unicode else "#"
+        self._scroll_thumb = "┃" if styler.unicode else "#"
         self._ellipsis = "…" if styler.unicode else "~"
         self._mark = "●" if styler.unicode else "*"
         self._sort_mark = "▾" if styler.unicode else "*"
@@ -181,23 +181,23 @@ class RowList(Widget, can_focus=True):
         self.repaint_changed()
         if self.key != previous_key:
             if previous_key is not None and not by_user:
-                self._jumped_at = self._clock()
+                self._row_shifted_at = self._clock()
             self.post_message(CursorMoved(self, self.key))
 
     def freeze_order(self) -> None:
-        """Record user activity, which freezes the row order for `FREEZE_S` seconds."""
-        self._used_at = self._clock()
+        """Record user activity, which freezes the row order for `ORDER_FREEZE_S` seconds."""
+        self._last_input_at = self._clock()
 
     @property
     def is_order_frozen(self) -> bool:
-        return self._clock() - self._used_at < FREEZE_S
+        return self._clock() - self._last_input_at < ORDER_FREEZE_S
 
     def has_jumped(self) -> bool:
         """Return whether an update moved another row under the cursor too recently for the user to
         have noticed. Each such jump is reported only once.
         """
-        is_recent = self._clock() - self._jumped_at < JUMPED_S
-        self._jumped_at = -math.inf
+        is_recent = self._clock() - self._row_shifted_at < ROW_SHIFT_GUARD_S
+        self._row_shifted_at = -math.inf
         return is_recent
 
     @property
@@ -282,13 +282,13 @@ class RowList(Widget, can_focus=True):
         """Assign the rows from the scroll position onwards to the visible lines."""
         self._lines = []
         for index in range(self._top_index, len(self.keys)):
-            if len(self._lines) >= self._view_rows:
+            if len(self._lines) >= self._viewport_height:
                 break
             self._lines += [(index, part) for part in range(self._height_of(index))]
 
     def _top_to_show(self, last_index: int) -> int:
         """Return the smallest scroll position at which row `last_index` is completely visible."""
-        free_lines = self._view_rows
+        free_lines = self._viewport_height
         for index in range(last_index, -1, -1):
             free_lines -= self._height_of(index)
             if free_lines < 0:
@@ -315,7 +315,7 @@ class RowList(Widget, can_focus=True):
 
     def _has_thumb(self, y: int) -> bool:
         """Return whether the scrollbar thumb covers line `y`."""
-        view, total = self._view_rows, len(self.keys)
+        view, total = self._viewport_height, len(self.keys)
         if y == 0 or total <= self._rows_in_view:
             return False
         thumb_top = self._top_index * view // total
@@ -326,7 +326,7 @@ class RowList(Widget, can_focus=True):
         return self._lines[-1][0] - self._top_index + 1 if self._lines else 0
 
     @property
-    def _view_rows(self) -> int:
+    def _viewport_height(self) -> int:
         return max(self._last_size.height - 1, 1)
 
     def render_line(self, y: int) -> Strip:
@@ -366,7 +366,7 @@ class RowList(Widget, can_focus=True):
             segments.append(Segment("  ", style))
             used_width += width + 2
         strip = Strip(segments, used_width).adjust_cell_length(self.size.width - 1, style)
-        edge = Segment(self._thumb if has_thumb else " ", style + self._styler.style("dim"))
+        edge = Segment(self._scroll_thumb if has_thumb else " ", style + self._styler.style("dim"))
         return Strip([*strip, edge], self.size.width)
 
     def _abbreviate(self, text: str, width: int) -> str:
@@ -400,7 +400,7 @@ class RowList(Widget, can_focus=True):
         if not self.keys:
             return
         self.freeze_order()
-        self._jumped_at = -math.inf
+        self._row_shifted_at = -math.inf
         self._is_moved = True
         self._index = max(0, min(index, len(self.keys) - 1))
         self.key = self.keys[self._index]
@@ -417,7 +417,7 @@ class RowList(Widget, can_focus=True):
     def _scroll(self, rows: int) -> None:
         """Scroll the view, moving the cursor only as far as needed to keep it visible."""
         self._top_index = max(0, min(self._top_index + rows, self._top_to_show(len(self.keys) - 1)))
-        index = max(self._top_index, min(self._index, self._top_index + self._view_rows - 1))
+        index = max(self._top_index, min(self._index, self._top_index + self._viewport_height - 1))
         while index > self._top_index and self._top_to_show(index) > self._top_index:
             index -= 1
         self._move_cursor_to(index)
@@ -490,11 +490,11 @@ class RowList(Widget, can_focus=True):
         return None
 
     def on_mouse_scroll_down(self, event: MouseScrollDown) -> None:
-        self._wheel(event, WHEEL_ROWS)
+        self._scroll_by_wheel(event, WHEEL_ROWS)
 
     def on_mouse_scroll_up(self, event: MouseScrollUp) -> None:
-        self._wheel(event, -WHEEL_ROWS)
+        self._scroll_by_wheel(event, -WHEEL_ROWS)
 
-    def _wheel(self, event: Event, rows: int) -> None:
+    def _scroll_by_wheel(self, event: Event, rows: int) -> None:
         event.stop()
         self._scroll(rows)

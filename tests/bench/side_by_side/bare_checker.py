@@ -29,16 +29,16 @@ class BareChecker:
         self.healthy_ips: set[str] = set()
         self.checks: dict[int, tuple[socket.socket, str, float]] = {}
         self.epoll = select.epoll()
-        self.dns = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-        self.dns.bind(("127.0.0.1", dns_port))
-        self.epoll.register(self.dns, select.EPOLLIN)
+        self.dns_socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+        self.dns_socket.bind(("127.0.0.1", dns_port))
+        self.epoll.register(self.dns_socket, select.EPOLLIN)
 
     def handle_query(self) -> None:
-        query, client = self.dns.recvfrom(512)
+        query, client = self.dns_socket.recvfrom(512)
         healthy_ips = [ip for ip in self.sites[int.from_bytes(query[:2])] if ip in self.healthy_ips]
         header = query[:2] + b"\x84\0\0\1" + len(healthy_ips).to_bytes(2) + bytes(4)
         records = b"".join(_RECORD + socket.inet_aton(ip) for ip in healthy_ips)
-        self.dns.sendto(header + query[12:-_EDNS_BYTES] + records, client)
+        self.dns_socket.sendto(header + query[12:-_EDNS_BYTES] + records, client)
 
     def start_check(self, address: str) -> None:
         sock = socket.socket(socket.AF_INET, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
@@ -79,7 +79,7 @@ class BareChecker:
                 self.finish_check(fd, is_healthy=False)
                 continue
             for fd, events in self.epoll.poll(min(deadline, ends_at) - now):
-                if fd == self.dns.fileno():
+                if fd == self.dns_socket.fileno():
                     self.handle_query()
                 else:
                     self.advance_check(fd, events)

@@ -25,17 +25,17 @@ from pathlib import Path
 from typing import Any
 
 from tests.bench.side_by_side.baseline import add_baseline_option, with_baselines
-from tests.bench.side_by_side.endpoints import CLOSED, KILLED, SILENT, Endpoint, Server
-from tests.bench.side_by_side.figures import Figures, as_markdown, as_text, rows
+from tests.bench.side_by_side.endpoints import CLOSED_LISTENER, KILLED_PROCESS, UNREACHABLE_HOST, Endpoint, Server
+from tests.bench.side_by_side.figures import Measurements, as_markdown, as_text, rows
 from tests.bench.side_by_side.network import NetworkNamespace, NetworkSetupError
 from tests.bench.side_by_side.observer import Observer
 from tests.bench.side_by_side.programs import (
     ALL_PROGRAMS,
+    CheckTask,
     Cluster,
     Program,
     ProgramNotFound,
     Site,
-    Task,
 )
 from tests.bench.side_by_side.watch import DnsWatcher
 from tests.system.ports import free_port
@@ -48,10 +48,10 @@ That is less than half: with more, dnslb waits for approval, and gdnsd returns a
 PAUSE_S = (2.0, 3.0)
 """The time between two failures in one site, so that they do not count as an outage."""
 OUTAGE_S, RETURNS_S = 4.0, 1.0
-READY_S_MAX, RETURN_S_MAX, RESTART_S = 90.0, 30.0, 2.5
+READY_S_MAX, RECOVERY_S_MAX, RESTART_S = 90.0, 30.0, 2.5
 SETTLE_S, IDLE_S = 1.0, 4.0
 ROUNDS_MAX = 10
-BUSY_MAX = 0.3
+CPU_LOAD_MAX = 0.3
 
 
 def last_octet(address: str) -> int:
@@ -93,7 +93,7 @@ class Round:
             stable_server.send_command("open")
 
     def measure(
-        self, stack: ExitStack, programs: Sequence[Program], figures: Sequence[Figures]
+        self, stack: ExitStack, programs: Sequence[Program], figures: Sequence[Measurements]
     ) -> float:
         """Adds to the figures of each program; returns the longest pause between two queries."""
         for program in programs:
@@ -110,7 +110,7 @@ class Round:
         self._run_failures(watcher)
         pause_s = watcher.pause_s_max
         for observers, counts, result in zip(
-            watcher.observers, watcher.new_counts(), figures, strict=True
+            watcher.observers, watcher.reset_counts(), figures, strict=True
         ):
             result.counts.add(counts)
             result.failures += SITES_PER_KIND * FAILURES_PER_SITE
@@ -141,7 +141,7 @@ class Round:
                 raise ProgramError(program, "did not publish all addresses")
             for observer in observers:
                 observer.begin()
-        watcher.new_counts()
+        watcher.reset_counts()
 
     def _measure_idle_cpu(self, programs: Sequence[Program]) -> list[float]:
         """Measure each program's CPU time while there are no changes and no queries."""
@@ -165,7 +165,7 @@ class Round:
                 due_at = recover_at + self.rng.uniform(0, RETURNS_S)
                 script.append((due_at, partial(self._recover, endpoint, watcher, site)))
         watcher.run(
-            recover_at + RETURNS_S + RETURN_S_MAX,
+            recover_at + RETURNS_S + RECOVERY_S_MAX,
             script,
             until=lambda: (
                 not any(o.is_waiting for observers in watcher.observers for o in observers)
@@ -184,7 +184,7 @@ class Round:
             observers[site].note_recovery(last_octet(endpoint.address), recovered_at)
 
     def _restart(
-        self, watcher: DnsWatcher, programs: Sequence[Program], figures: Sequence[Figures]
+        self, watcher: DnsWatcher, programs: Sequence[Program], figures: Sequence[Measurements]
     ) -> None:
         """Restart each program in turn, while some endpoints are down."""
         seconds = 0.0
@@ -197,7 +197,7 @@ class Round:
             finally:
                 thread.join()
         seconds += watcher.run(RESTART_S)
-        for counts, result in zip(watcher.new_counts(), figures, strict=True):
+        for counts, result in zip(watcher.reset_counts(), figures, strict=True):
             per_query_s = seconds / counts.queries
             result.restart.append(
                 (
@@ -251,7 +251,7 @@ def find_installed(
 
 
 def run_round(
-    figures: dict[type[Program], Figures],
+    figures: dict[type[Program], Measurements],
     interval_s: int,
     kinds: Sequence[str],
     network: NetworkNamespace | None,
@@ -262,20 +262,22 @@ def run_round(
         return 0.0
     with tempfile.TemporaryDirectory(prefix="dnslb-peers-") as name, ExitStack() as stack:
         bench_round = Round(stack, kinds, network, seed)
-        task = Task(bench_round.sites, bench_round.port, interval_s)
+        task = CheckTask(bench_round.sites, bench_round.port, interval_s)
         programs = [c(Path(name) / f"program-{n}", task) for n, c in enumerate(figures)]
         return bench_round.measure(stack, programs, list(figures.values()))
 
 
 def measure(args: argparse.Namespace, programs: Sequence[type[Program]]) -> dict[str, Any]:
     classes, versions, notes = find_installed(programs)
-    network, kinds = None, [KILLED, CLOSED]
+    network, kinds = None, [KILLED_PROCESS, CLOSED_LISTENER]
     try:
         network = NetworkNamespace()
-        kinds.append(SILENT)
+        kinds.append(UNREACHABLE_HOST)
     except NetworkSetupError as exc:
         notes.append(f"silent hosts are left out: {exc}")
-    figures = {i: {c: Figures() for c in classes if c.interval_s_min <= i} for i in args.interval}
+    figures = {
+        i: {c: Measurements() for c in classes if c.interval_s_min <= i} for i in args.interval
+    }
     pause_s = 0.0
     began_at, busy_s, used_s = time.monotonic(), machine_busy_s(), own_cpu_s()
     rounds = list(zip(range(args.rounds), cycle(args.interval)))
@@ -303,7 +305,7 @@ def measure(args: argparse.Namespace, programs: Sequence[type[Program]]) -> dict
     notes.append(
         f"Other programs used {max(0.0, other_load):.0%} of a core meanwhile.".replace("%", " %")
     )
-    if other_load > BUSY_MAX:
+    if other_load > CPU_LOAD_MAX:
         print_progress("the machine was busy: measure again when it is quiet")
     if network:
         network.close()

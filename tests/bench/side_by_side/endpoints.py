@@ -10,7 +10,11 @@ from pathlib import Path
 
 from tests.bench.side_by_side.network import NetworkNamespace
 
-KILLED, CLOSED, SILENT = "killed process", "closed listener", "silent host"
+KILLED_PROCESS, CLOSED_LISTENER, UNREACHABLE_HOST = (
+    "killed process",
+    "closed listener",
+    "silent host",
+)
 _PROGRAM = Path(__file__).with_name("web_server.py")
 
 
@@ -46,7 +50,7 @@ class Endpoint:
         self._is_silent = False
         self._server = Server(port, [address])
         # Starting Python takes longer than the fastest failover, so it is done beforehand.
-        self._successor = Server(port, [address]) if kind == KILLED else None
+        self._successor = Server(port, [address]) if kind == KILLED_PROCESS else None
 
     def open(self) -> None:
         self._server.send_command("open")
@@ -54,9 +58,9 @@ class Endpoint:
     def fail(self) -> float:
         """Make the change, and return the monotonic time at which it began."""
         failed_at = time.monotonic()
-        if self.kind == KILLED:
+        if self.kind == KILLED_PROCESS:
             self._server.kill()
-        elif self.kind == CLOSED:
+        elif self.kind == CLOSED_LISTENER:
             self._server.send_command("close")
         else:
             assert self._network is not None
@@ -67,7 +71,7 @@ class Endpoint:
     def recover(self) -> float:
         """Make the change, and return the monotonic time at which it began."""
         recovered_at = time.monotonic()
-        if self.kind == SILENT:
+        if self.kind == UNREACHABLE_HOST:
             self._restore_network()
         else:
             (self._successor or self._server).send_command("open")

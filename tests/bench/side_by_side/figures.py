@@ -8,12 +8,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from tests.bench.side_by_side.endpoints import CLOSED, KILLED, SILENT
+from tests.bench.side_by_side.endpoints import CLOSED_LISTENER, KILLED_PROCESS, UNREACHABLE_HOST
 from tests.bench.side_by_side.observer import Counts
 
 
 @dataclass(slots=True)
-class Figures:
+class Measurements:
     """The results of one program at one interval, over all rounds. Times are in seconds.
 
     ``failures`` has the failures of each kind. ``counts`` covers the time in which endpoints fail and
@@ -74,7 +74,7 @@ def rows(programs: Mapping[str, Mapping[str, Any]]) -> Iterator[list[str]]:
     """
     yield ["", *programs]
     results = list(programs.values())
-    for kind in (KILLED, CLOSED, SILENT):
+    for kind in (KILLED_PROCESS, CLOSED_LISTENER, UNREACHABLE_HOST):
         if any(kind in result["out_of_dns"] for result in results):
             timings = [result["out_of_dns"].get(kind, {}) for result in results]
             yield [f"{kind}: out of DNS after", *_time_cells(timings)]
@@ -98,14 +98,14 @@ def rows(programs: Mapping[str, Mapping[str, Any]]) -> Iterator[list[str]]:
     cores, memory = [e["cores"] for e in results], [e["resident_mb"] for e in results]
     yield [
         "idle CPU",
-        *_ratios(cores, [f"{share * 100:.1f} % of a core" for share in cores]),
+        *_with_ratios(cores, [f"{share * 100:.1f} % of a core" for share in cores]),
     ]
-    yield ["memory", *_ratios(memory, [f"{size_mb} MB" for size_mb in memory])]
+    yield ["memory", *_with_ratios(memory, [f"{size_mb} MB" for size_mb in memory])]
 
 
 def _time_cells(timings: Sequence[Mapping[str, float]]) -> list[str]:
     medians = [timing.get("median_s") for timing in timings]
-    return _ratios(
+    return _with_ratios(
         medians,
         [
             f"{each['median_s']:.2f} s; 90 %: {each['p90_s']:.2f} s" if each.get("n") else "never"
@@ -114,7 +114,7 @@ def _time_cells(timings: Sequence[Mapping[str, float]]) -> list[str]:
     )
 
 
-def _ratios(values: Sequence[float | None], texts: Sequence[str]) -> list[str]:
+def _with_ratios(values: Sequence[float | None], texts: Sequence[str]) -> list[str]:
     """Prefix each text with the ratio of its value to the first value."""
     baseline = values[0]
     cells = []

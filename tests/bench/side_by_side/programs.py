@@ -22,10 +22,10 @@ from tests.system.ports import HOST, free_port
 
 TTL_S = 60
 STOP_S_MAX = 10.0
-FORM_TRIES_MAX = 50
+BOOTSTRAP_ATTEMPTS_MAX = 50
 RUN_DNSLB = "from dnslb.cli.main import cli; cli()"
 _SBIN = "/usr/sbin:/usr/local/sbin"
-_APPARMOR = Path("/etc/apparmor.d/usr.sbin.named")
+_APPARMOR_PROFILE = Path("/etc/apparmor.d/usr.sbin.named")
 _ZONE_HEAD = f"$TTL {TTL_S}\n@ SOA ns1 hostmaster 1 3600 900 604800 60\n@ NS ns1\nns1 A 127.0.0.1\n"
 
 
@@ -53,7 +53,7 @@ class Site:
 
 
 @dataclass(frozen=True, slots=True)
-class Task:
+class CheckTask:
     """A program's job: to check the web servers at ``port`` every ``interval_s`` seconds."""
 
     sites: Sequence[Site]
@@ -68,7 +68,7 @@ class Program:
     interval_s_min = 1
     """The shortest time between two checks that the program accepts."""
 
-    def __init__(self, directory: Path, task: Task) -> None:
+    def __init__(self, directory: Path, task: CheckTask) -> None:
         directory.mkdir()
         self.directory = directory
         self.task = task
@@ -177,7 +177,7 @@ class Dnslb(Program):
 
     def commands(self) -> list[list[str]]:
         named = find_program("named", "bind9")
-        if _APPARMOR.exists():
+        if _APPARMOR_PROFILE.exists():
             # Debian's profile keeps the installed program out of our directory.
             copy = self.directory / "named"
             named = str(copy if copy.exists() else shutil.copy(named, copy))
@@ -250,7 +250,7 @@ class Cluster(Dnslb):
 
     title = "3 × dnslb + BIND"
 
-    def __init__(self, directory: Path, task: Task) -> None:
+    def __init__(self, directory: Path, task: CheckTask) -> None:
         super().__init__(directory, task)
         self._members = {f"m{i}": f"{HOST}:{free_port()}" for i in (1, 2, 3)}
         self._is_formed = False
@@ -275,7 +275,7 @@ class Cluster(Dnslb):
     def _add(self, name: str) -> None:
         command = [sys.executable, "-m", "dnslbctl", "--socket", str(self.directory / "m1.sock")]
         command += ["raft", "add_voter", name, self._members[name]]
-        for _ in range(FORM_TRIES_MAX):
+        for _ in range(BOOTSTRAP_ATTEMPTS_MAX):
             result = subprocess.run(
                 command, capture_output=True, text=True, check=False, timeout=60
             )

@@ -13,9 +13,9 @@ from tests.bench.side_by_side.programs import Program, Site
 from tests.system.ports import HOST
 
 TICK_S = 0.01
-_LATE_S = 0.1
+_RESPONSE_TIMEOUT_S = 0.1
 """A response that arrives later than this counts as missing."""
-_CALM_TICKS = 5
+_IDLE_QUERY_TICKS = 5
 """Names with no pending change are queried only once in this many ticks.
 
 On a small machine, more queries would delay what is being measured.
@@ -78,11 +78,11 @@ class DnsWatcher:
                 )
             self._receive_responses(queried_at + TICK_S - now)
         ended_at = time.monotonic()
-        while time.monotonic() < ended_at + _LATE_S:
-            self._receive_responses(_LATE_S / 10)
+        while time.monotonic() < ended_at + _RESPONSE_TIMEOUT_S:
+            self._receive_responses(_RESPONSE_TIMEOUT_S / 10)
         return ended_at - started_at
 
-    def new_counts(self) -> list[Counts]:
+    def reset_counts(self) -> list[Counts]:
         """Reset the counters, and return each program's counts so far."""
         totals = []
         for observers in self.observers:
@@ -98,7 +98,8 @@ class DnsWatcher:
         return [
             index
             for index, observers in enumerate(zip(*self.observers, strict=True))
-            if (self._ticks + index) % _CALM_TICKS == 0 or any(o.is_waiting for o in observers)
+            if (self._ticks + index) % _IDLE_QUERY_TICKS == 0
+            or any(o.is_waiting for o in observers)
         ]
 
     def _send_queries(self, names: Iterable[int]) -> None:

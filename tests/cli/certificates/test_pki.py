@@ -28,13 +28,13 @@ from tests.net.handshake import HOST, run_handshake
 from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
 
-Captured = pytest.CaptureFixture[str]
+Capture = pytest.CaptureFixture[str]
 DAY_S = 86_400.0
 MEMBER = ("-role", "member", "-host", HOST, "--host=[2001:db8::1]", "-host", "192.0.2.1")
 
 
 @pytest.fixture
-def pki(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Captured) -> Path:
+def pki(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Capture) -> Path:
     """A CA as ``dnslb pki init`` makes it, in the directory where it is looked for."""
     monkeypatch.chdir(tmp_path)
     assert run(["pki", "init"]) == 0
@@ -202,24 +202,24 @@ def test_private_keys_are_readable_only_by_their_owner(tmp_path: Path) -> None:
     assert stat.S_IMODE(directory.stat().st_mode) == 0o700
 
 
-def contents(directory: Path) -> dict[str, bytes]:
+def read_files(directory: Path) -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in directory.iterdir()}
 
 
 @pytest.mark.parametrize("existing_file", ["a.crt", "a.key", "ca.crt", "ca.key"])
-def test_nothing_is_overwritten(pki: Path, existing_file: str, capsys: Captured) -> None:
+def test_nothing_is_overwritten(pki: Path, existing_file: str, capsys: Capture) -> None:
     args = ["init"] if existing_file.startswith("ca.") else ["issue", "a", "-role", "agent"]
     if args == ["init"]:
         other_file = "ca.key" if existing_file == "ca.crt" else "ca.crt"
         (pki / other_file).unlink()
     (pki / existing_file).write_text("precious")
-    files_before = contents(pki)
+    files_before = read_files(pki)
     assert run(["pki", *args]) == 1
     assert f"pki/{existing_file} already exists" in capsys.readouterr().err
-    assert contents(pki) == files_before
+    assert read_files(pki) == files_before
 
 
-def test_a_link_is_not_followed(pki: Path, capsys: Captured) -> None:
+def test_a_link_is_not_followed(pki: Path, capsys: Capture) -> None:
     (pki / "a.key").symlink_to(pki / "elsewhere")
     assert run(["pki", "issue", "a", "-role", "agent"]) == 1
     assert "already exists" in capsys.readouterr().err
@@ -227,9 +227,9 @@ def test_a_link_is_not_followed(pki: Path, capsys: Captured) -> None:
 
 
 def test_full_disk_leaves_neither_key_nor_certificate(
-    pki: Path, monkeypatch: pytest.MonkeyPatch, capsys: Captured
+    pki: Path, monkeypatch: pytest.MonkeyPatch, capsys: Capture
 ) -> None:
-    files_before, synced_fds, fsync = contents(pki), list[int](), os.fsync
+    files_before, synced_fds, fsync = read_files(pki), list[int](), os.fsync
 
     def fsync_until_full(descriptor: int) -> None:
         synced_fds.append(descriptor)
@@ -243,7 +243,7 @@ def test_full_disk_leaves_neither_key_nor_certificate(
         capsys.readouterr().err == "dnslb: pki/a.crt cannot be written: No space left on device\n"
     )
     assert len(synced_fds) == 2
-    assert contents(pki) == files_before
+    assert read_files(pki) == files_before
 
 
 # ------------------------------------------------------------------------------------ lifetimes
@@ -314,16 +314,16 @@ def test_certificate_lifetime_has_a_default_and_is_capped_by_the_ca(tmp_path: Pa
     ],
 )
 def test_invalid_input_gives_one_error_and_changes_nothing(
-    pki: Path, args: str, message: str, capsys: Captured
+    pki: Path, args: str, message: str, capsys: Capture
 ) -> None:
-    files_before = contents(pki)
+    files_before = read_files(pki)
     assert run(["pki", *args.split()]) == 1
     captured = capsys.readouterr()
     assert captured.out == ""
     assert message in captured.err
     assert captured.err.startswith("dnslb: ")
     assert captured.err.replace("\nusage: ", "").count("\n") == 1
-    assert contents(pki) == files_before
+    assert read_files(pki) == files_before
 
 
 def corrupt_ca(pki: Path, corruption: str) -> None:
@@ -367,7 +367,7 @@ def corrupt_ca(pki: Path, corruption: str) -> None:
     ],
 )
 def test_issue_refuses_a_corrupt_ca(
-    pki: Path, corruption: str, message: str, capsys: Captured
+    pki: Path, corruption: str, message: str, capsys: Capture
 ) -> None:
     corrupt_ca(pki, corruption)
     capsys.readouterr()
@@ -376,19 +376,19 @@ def test_issue_refuses_a_corrupt_ca(
     assert not (pki / "a.key").exists()
 
 
-def test_issue_refuses_an_expired_ca(tmp_path: Path, capsys: Captured) -> None:
+def test_issue_refuses_an_expired_ca(tmp_path: Path, capsys: Capture) -> None:
     create_ca(tmp_path, 1, wall_s() - 2 * DAY_S)
     assert run(["pki", "issue", "a", "-role", "agent", "-dir", str(tmp_path)]) == 1
     assert "ca.crt expired on 20" in capsys.readouterr().err
 
 
-def test_init_reports_an_uncreatable_directory(tmp_path: Path, capsys: Captured) -> None:
+def test_init_reports_an_uncreatable_directory(tmp_path: Path, capsys: Capture) -> None:
     (tmp_path / "file").touch()
     assert run(["pki", "init", "-dir", str(tmp_path / "file" / "pki")]) == 1
     assert "file/pki: Not a directory" in capsys.readouterr().err
 
 
-def test_world_readable_ca_key_gives_a_warning(pki: Path, capsys: Captured) -> None:
+def test_world_readable_ca_key_gives_a_warning(pki: Path, capsys: Capture) -> None:
     (pki / "ca.key").chmod(0o644)
     issue("a", "-role", "agent")
     assert "warning: 'pki/ca.key' holds a secret but is world-readable" in capsys.readouterr().err
@@ -397,7 +397,7 @@ def test_world_readable_ca_key_gives_a_warning(pki: Path, capsys: Captured) -> N
 # ----------------------------------------------------------------------------------- messages
 
 
-def test_issue_prints_the_flags_that_use_the_files(pki: Path, capsys: Captured) -> None:
+def test_issue_prints_the_flags_that_use_the_files(pki: Path, capsys: Capture) -> None:
     for args, expected_text in (
         (
             ("fra-1", *MEMBER),
@@ -414,7 +414,7 @@ def test_issue_prints_the_flags_that_use_the_files(pki: Path, capsys: Captured) 
         assert "PRIVATE" not in captured.out
 
 
-def test_help_prints_usage(capsys: Captured) -> None:
+def test_help_prints_usage(capsys: Capture) -> None:
     for args in (["-h"], ["help"], ["issue", "--help"]):
         assert run(["pki", *args]) == 0
         assert capsys.readouterr().out.startswith("usage: dnslb pki ")

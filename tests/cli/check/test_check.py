@@ -17,7 +17,7 @@ from dnslb.cli.check import endpoints as endpoint_trial, main
 from dnslb.sources.prober.checks.web.http import TrustStore
 from tests.system.servers.web_servers import WebServers
 
-Captured = pytest.CaptureFixture[str]
+Capture = pytest.CaptureFixture[str]
 VALID_CONFIG = """
 election = "singleton"
 instance-identifier = "one"
@@ -48,7 +48,7 @@ def file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return Path("dnslb.toml")
 
 
-def test_tutorial_example_has_no_warning(file: Path, capsys: Captured) -> None:
+def test_tutorial_example_has_no_warning(file: Path, capsys: Capture) -> None:
     page = (Path(__file__).parents[3] / "docs/getting-started.md").read_text()
     file.write_text(page.partition("cat > dnslb.toml <<'END'\n")[2].partition("END\n")[0])
     Path("zones").mkdir()
@@ -61,9 +61,7 @@ def test_tutorial_example_has_no_warning(file: Path, capsys: Captured) -> None:
     assert captured.out.endswith("\n0 errors, 0 warnings\n")
 
 
-def test_configuration_file_is_accepted_as_positional_argument(
-    file: Path, capsys: Captured
-) -> None:
+def test_configuration_file_is_accepted_as_positional_argument(file: Path, capsys: Capture) -> None:
     file.write_text(VALID_CONFIG)
     assert run(["dnslb.toml", "-instance-id", "two", "--json"], {}) == 0
     assert json.loads(capsys.readouterr().out)["summary"]["instance_id"] == "two"
@@ -77,7 +75,7 @@ def test_check_creates_no_socket_or_state_directory(file: Path, tmp_path: Path) 
     assert list(tmp_path.iterdir()) == []
 
 
-def test_names_that_name_servers_would_reject_are_errors(file: Path, capsys: Captured) -> None:
+def test_names_that_name_servers_would_reject_are_errors(file: Path, capsys: Capture) -> None:
     """The daemon runs with them, and leaves them out."""
     endpoints = ", ".join(f'"none://198.51.100.{i}:80"' for i in range(101))
     text = VALID_CONFIG.replace(
@@ -117,7 +115,7 @@ def configure(file: Path, *endpoints: str, extra_toml: str = "") -> list[str]:
     return ["-cfg", str(file), f"-control-socket={file.parent.absolute()}/x.sock"]
 
 
-def test_each_endpoint_is_tried_once(file: Path, web: WebServers, capsys: Captured) -> None:
+def test_each_endpoint_is_tried_once(file: Path, web: WebServers, capsys: Capture) -> None:
     """A failed endpoint is only a warning, because scripts also run this during a repair."""
     up_url, down_url = f"http://127.0.0.1:{web.port}", f"tcp://127.0.0.2:{web.port}"
     argv = configure(file, up_url, down_url, f"exec://127.0.0.1:{web.port}/bin/false")
@@ -137,7 +135,7 @@ def test_each_endpoint_is_tried_once(file: Path, web: WebServers, capsys: Captur
 
 
 def test_endpoints_are_not_probed_if_this_instance_is_not_an_agent(
-    file: Path, web: WebServers, capsys: Captured
+    file: Path, web: WebServers, capsys: Capture
 ) -> None:
     down_url = f"tcp://127.0.0.2:{web.port}"
     argv = configure(
@@ -148,7 +146,7 @@ def test_endpoints_are_not_probed_if_this_instance_is_not_an_agent(
 
 
 def test_only_a_sample_of_many_endpoints_is_probed(
-    file: Path, web: WebServers, capsys: Captured, monkeypatch: pytest.MonkeyPatch
+    file: Path, web: WebServers, capsys: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(endpoint_trial, "ENDPOINTS_MAX", 20)
     argv = configure(file, *(f"tcp://127.0.1.{i}:{web.port}" for i in range(1, 51)))
@@ -161,7 +159,7 @@ def test_only_a_sample_of_many_endpoints_is_probed(
 
 
 def test_probe_of_an_unresponsive_endpoint_times_out(
-    file: Path, capsys: Captured, monkeypatch: pytest.MonkeyPatch
+    file: Path, capsys: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The endpoint accepts the connection, and sends nothing."""
     monkeypatch.setattr(endpoint_trial, "CHECK_S_MAX", 0.2)
@@ -177,7 +175,7 @@ def test_probe_of_an_unresponsive_endpoint_times_out(
     assert "the time limit of dnslb check" in output.err
 
 
-def test_auto_checked_address_counts_once_at_its_site(tmp_path: Path, capsys: Captured) -> None:
+def test_auto_checked_address_counts_once_at_its_site(tmp_path: Path, capsys: Capture) -> None:
     servers = '{ address = "192.0.2.1", site = "fra" }, { address = "192.0.2.2", site = "ams" }'
     (tmp_path / "sites.toml").write_text(f'[lb]\n"www.example.org" = [{servers}]\n')
     flags = ["-election", "singleton", "-state-dir", str(tmp_path)]
@@ -185,13 +183,13 @@ def test_auto_checked_address_counts_once_at_its_site(tmp_path: Path, capsys: Ca
     assert "ams (1 endpoint), fra (1 endpoint)" in capsys.readouterr().out
 
 
-def test_json_locates_an_error_in_a_flag_with_one_dash(capsys: Captured) -> None:
+def test_json_locates_an_error_in_a_flag_with_one_dash(capsys: Capture) -> None:
     assert run(["--json", "--election", "singleton", "--port", "x"], {}) == 1
     assert [error["place"] for error in json.loads(capsys.readouterr().out)["errors"]] == ["-port"]
 
 
 def test_failed_check_without_a_path_names_the_default_path(
-    file: Path, web: WebServers, capsys: Captured
+    file: Path, web: WebServers, capsys: Capture
 ) -> None:
     url = f"http://127.0.0.1:{web.port}"
     argv = configure(

@@ -15,7 +15,7 @@ from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.result import SUCCESS, CheckResult
 from tests.config.loading import Loader
-from tests.sources.prober.endpoints import responder, serving, tls_context
+from tests.sources.prober.endpoints import responder, run_endpoint, tls_context
 
 SET_HOST = 'set host-header = "www.example.org"'
 Check = Callable[[str, Callable[[Monitor], Reason | None]], list[str]]
@@ -50,7 +50,7 @@ async def test_host_header_is_advised_only_if_the_certificate_is_for_the_publish
     authority = trustme.CA()
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")
     serve = responder(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
-    async with serving(serve, tls_context(authority.issue_cert(cert_name))) as port:
+    async with run_endpoint(serve, tls_context(authority.issue_cert(cert_name))) as port:
         table = f'endpoints = ["https://127.0.0.1:{port}/health"]\nca = "{tmp_path}/ca.pem"\n{keys}'
         config = Loader(tmp_path).load(f'[lb."www.example.org"]\n{table}')
         (failure,) = (await endpoints.check_endpoints_once(config.loadbalancers)).failures

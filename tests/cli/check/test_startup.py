@@ -12,12 +12,12 @@ from dnslb.net.kubernetes import session
 from tests.config.loading import MINIMAL_ARGV
 from tests.net.certificates import Authority
 
-Captured = pytest.CaptureFixture[str]
+Capture = pytest.CaptureFixture[str]
 KUBECONFIG = "apiVersion: v1\nkind: Config\nclusters: []\ncontexts: []\nusers: []\n"
 
 
 @pytest.fixture
-def problems(tmp_path: Path, capsys: Captured) -> Callable[..., list[str]]:
+def problems(tmp_path: Path, capsys: Capture) -> Callable[..., list[str]]:
     """Return the errors, given a usable socket path and state directory."""
 
     def check(*argv: str) -> list[str]:

@@ -14,7 +14,7 @@ from dnslb.election.raft.consensus.log import RaftLog
 from dnslb.election.raft.storage.sqlite_store import SqliteStore
 from dnslb.net.clock import wall_s
 
-Captured = pytest.CaptureFixture[str]
+Capture = pytest.CaptureFixture[str]
 KEY = 'key "dnslb" {\n  algorithm hmac-sha256;\n  secret "c2VjcmV0c2VjcmV0c2VjcmV0c2VjcmV0";\n};\n'
 COMMON_CONFIG = """\
 # ours
@@ -49,7 +49,7 @@ def new_cluster(*args: str) -> None:
     run_cluster("new", "a=127.0.0.1", "b=127.0.0.2:9", "c=192.0.2.3", "-cfg", "dnslb.toml", *args)
 
 
-def contents(workdir: Path) -> dict[Path, bytes]:
+def read_files(workdir: Path) -> dict[Path, bytes]:
     return {path: path.read_bytes() for path in workdir.rglob("*") if path.is_file()}
 
 
@@ -57,12 +57,12 @@ def settings(path: Path) -> dict[str, Any]:
     return tomllib.loads(path.read_text())
 
 
-def join_error(workdir: Path, name: str, capsys: Captured) -> str:
+def join_error(workdir: Path, name: str, capsys: Capture) -> str:
     """Assert that nothing was changed, and return the error message."""
-    files_before = contents(workdir)
+    files_before = read_files(workdir)
     capsys.readouterr()
     run_cluster("join", name, "-dir", "there", code=1)
-    assert contents(workdir) == files_before
+    assert read_files(workdir) == files_before
     return capsys.readouterr().err
 
 

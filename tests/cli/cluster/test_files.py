@@ -19,11 +19,11 @@ from dnslb.net.clock import wall_s
 from tests.cli.cluster.harness import (
     COMMON_CONFIG,
     KEY,
-    Captured,
-    contents,
+    Capture,
     join_error,
     member,
     new_cluster,
+    read_files,
     run_cluster,
     settings,
     workdir,
@@ -35,7 +35,7 @@ __all__ = ["member", "workdir"]
 # ------------------------------------------------------------------------------------ the files
 
 
-def test_host_file_contains_everything_its_host_needs(workdir: Path, capsys: Captured) -> None:
+def test_host_file_contains_everything_its_host_needs(workdir: Path, capsys: Capture) -> None:
     new_cluster()
     assert {path.name for path in workdir.glob("*.dnslb")} == {"a.dnslb", "b.dnslb", "c.dnslb"}
     for path in (*workdir.glob("*.dnslb"), workdir / "pki/ca.key", workdir / "pki/cluster.json"):
@@ -50,7 +50,7 @@ def test_host_file_contains_everything_its_host_needs(workdir: Path, capsys: Cap
     assert (host_dir / "dnslb.toml").stat().st_mode & 0o007 == 0
     assert (host_dir / "secrets/tsig.key").read_text() == KEY
     assert b"PRIVATE KEY" in (host_dir / "secrets/raft.key").read_bytes()
-    assert (workdir / "pki/ca.key").read_bytes() not in b"".join(contents(host_dir).values())
+    assert (workdir / "pki/ca.key").read_bytes() not in b"".join(read_files(host_dir).values())
     config = load_config(["-cfg", str(host_dir / "dnslb.toml")], {})
     assert (config.election, config.instance_id, config.owner_id) == ("raft", "b", "example")
     assert config.raft is not None
@@ -60,7 +60,7 @@ def test_host_file_contains_everything_its_host_needs(workdir: Path, capsys: Cap
 
 
 def test_host_file_includes_health_check_secrets_from_files_and_variables(
-    workdir: Path, monkeypatch: pytest.MonkeyPatch, capsys: Captured
+    workdir: Path, monkeypatch: pytest.MonkeyPatch, capsys: Capture
 ) -> None:
     (workdir / "token").write_text("t0ken")
     trustme.CA().cert_pem.write_to_path(str(workdir / "corp.pem"))
@@ -87,18 +87,18 @@ headers = { X-Key = "env:INTERN_KEY" }
     assert {value.value for _, value in http.headers} == {"Bearer t0ken", "k3y"}
 
 
-def test_join_is_idempotent(workdir: Path, capsys: Captured) -> None:
+def test_join_is_idempotent(workdir: Path, capsys: Capture) -> None:
     new_cluster()
     run_cluster("join", "a.dnslb", "-dir", "there")
-    files_before = contents(workdir)
+    files_before = read_files(workdir)
     capsys.readouterr()
     run_cluster("join", "a.dnslb", "-dir", "there")
-    assert contents(workdir) == files_before
+    assert read_files(workdir) == files_before
     assert "already up to date" in capsys.readouterr().out
 
 
 def test_agents_get_host_files_and_are_listed_in_member_configuration(
-    workdir: Path, capsys: Captured
+    workdir: Path, capsys: Capture
 ) -> None:
     new_cluster("-agent", "waw-1=127.0.0.9", "-agent", "ams-1")
     run_cluster("join", "a.dnslb", "-dir", "member")
@@ -115,7 +115,7 @@ def test_agents_get_host_files_and_are_listed_in_member_configuration(
 
 
 def test_add_creates_a_host_file_and_renew_changes_only_certificates(
-    workdir: Path, capsys: Captured
+    workdir: Path, capsys: Capture
 ) -> None:
     new_cluster()
     capsys.readouterr()
@@ -124,10 +124,10 @@ def test_add_creates_a_host_file_and_renew_changes_only_certificates(
     run_cluster("join", "d.dnslb", "-dir", "d")
     assert "raft-first-members" not in settings(workdir / "d/dnslb.toml")
     run_cluster("join", "a.dnslb", "-dir", "a")
-    files_before = contents(workdir / "a")
+    files_before = read_files(workdir / "a")
     run_cluster("renew", "a", "d")
     run_cluster("join", "a.dnslb", "-dir", "a")
-    files_after = contents(workdir / "a")
+    files_after = read_files(workdir / "a")
     changed_files = {
         path.name for path, content in files_after.items() if files_before[path] != content
     }
@@ -162,15 +162,15 @@ def test_add_creates_a_host_file_and_renew_changes_only_certificates(
     ],
 )
 def test_invalid_input_gives_one_error_and_changes_nothing(
-    workdir: Path, args: str, message: str, capsys: Captured
+    workdir: Path, args: str, message: str, capsys: Capture
 ) -> None:
-    files_before = contents(workdir)
+    files_before = read_files(workdir)
     run_cluster(*args.split(), code=1)
     captured = capsys.readouterr()
     assert captured.out == ""
     assert message in captured.err
     assert captured.err.replace("\nusage: ", "").count("\n") == 1
-    assert contents(workdir) == files_before
+    assert read_files(workdir) == files_before
 
 
 @pytest.mark.parametrize(
@@ -185,14 +185,14 @@ def test_invalid_input_gives_one_error_and_changes_nothing(
     ],
 )
 def test_command_that_would_overwrite_existing_files_is_refused(
-    workdir: Path, args: str, message: str, capsys: Captured
+    workdir: Path, args: str, message: str, capsys: Capture
 ) -> None:
     new_cluster()
-    files_before = contents(workdir)
+    files_before = read_files(workdir)
     capsys.readouterr()
     run_cluster(*args.split(), code=1)
     assert message in capsys.readouterr().err
-    assert contents(workdir) == files_before
+    assert read_files(workdir) == files_before
 
 
 @pytest.mark.parametrize(
@@ -209,7 +209,7 @@ def test_command_that_would_overwrite_existing_files_is_refused(
     ],
 )
 def test_invalid_configuration_is_rejected_before_host_files_are_written(
-    workdir: Path, invalid_config: str, message: str, capsys: Captured
+    workdir: Path, invalid_config: str, message: str, capsys: Capture
 ) -> None:
     (workdir / "dnslb.toml").write_text(invalid_config)
     (workdir / "raft.key").write_text(KEY)
@@ -231,13 +231,13 @@ def test_compose_overrides_top_level_keys_but_not_keys_in_tables() -> None:
 # ----------------------------------------------------------------------------- what join refuses
 
 
-def test_join_refuses_the_file_of_another_host(workdir: Path, capsys: Captured) -> None:
+def test_join_refuses_the_file_of_another_host(workdir: Path, capsys: Capture) -> None:
     new_cluster()
     error = join_error(workdir, "c.dnslb", capsys)
     assert "the host file is for c at 192.0.2.3, but this host does not have that address" in error
 
 
-def test_host_behind_nat_joins_with_the_listen_option(workdir: Path, capsys: Captured) -> None:
+def test_host_behind_nat_joins_with_the_listen_option(workdir: Path, capsys: Capture) -> None:
     new_cluster("-agent", "waw-1")
     assert "add --listen with its local address" in join_error(workdir, "c.dnslb", capsys)
     run_cluster("join", "c.dnslb", "-dir", "there", "-listen", "127.0.0.3")
@@ -254,7 +254,7 @@ def test_host_behind_nat_joins_with_the_listen_option(workdir: Path, capsys: Cap
 
 @pytest.mark.parametrize("port_kind", ["members", "reports of agents"])
 def test_join_refuses_a_port_that_is_in_use(
-    workdir: Path, port_kind: str, monkeypatch: pytest.MonkeyPatch, capsys: Captured
+    workdir: Path, port_kind: str, monkeypatch: pytest.MonkeyPatch, capsys: Capture
 ) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
@@ -270,7 +270,7 @@ def test_join_refuses_a_port_that_is_in_use(
     ("skew_s", "message"), [(-7200.0, "this host's clock is wrong"), (900 * 86400.0, "expired at")]
 )
 def test_join_refuses_when_the_clock_is_wrong(
-    workdir: Path, monkeypatch: pytest.MonkeyPatch, skew_s: float, message: str, capsys: Captured
+    workdir: Path, monkeypatch: pytest.MonkeyPatch, skew_s: float, message: str, capsys: Capture
 ) -> None:
     new_cluster()
     now = wall_s() + skew_s
@@ -279,7 +279,7 @@ def test_join_refuses_when_the_clock_is_wrong(
 
 
 @pytest.mark.parametrize("corruption", ["half", "one letter", "open", "another release's"])
-def test_join_refuses_a_corrupt_host_file(workdir: Path, corruption: str, capsys: Captured) -> None:
+def test_join_refuses_a_corrupt_host_file(workdir: Path, corruption: str, capsys: Capture) -> None:
     new_cluster()
     path = workdir / "a.dnslb"
     data = path.read_bytes()
@@ -301,7 +301,7 @@ def test_join_refuses_a_corrupt_host_file(workdir: Path, corruption: str, capsys
 
 
 def test_join_refuses_a_file_of_another_cluster(
-    workdir: Path, member: Path, capsys: Captured
+    workdir: Path, member: Path, capsys: Capture
 ) -> None:
     for name in "abc":
         (workdir / f"{name}.dnslb").unlink()
@@ -317,7 +317,7 @@ def test_join_refuses_a_file_of_another_cluster(
 
 
 def test_other_cluster_is_detected_with_a_relocated_state_directory(
-    workdir: Path, member: Path, capsys: Captured
+    workdir: Path, member: Path, capsys: Capture
 ) -> None:
     (member / "state").rename(workdir / "elsewhere")
     path = member / "dnslb.toml"
@@ -331,20 +331,20 @@ def test_other_cluster_is_detected_with_a_relocated_state_directory(
 def test_repeated_join_keeps_the_edited_configuration(workdir: Path, member: Path) -> None:
     path = member / "dnslb.toml"
     path.write_text(path.read_text() + '"new.example.org" = ["http://10.0.0.83:80"]\n')
-    files_before = contents(member)
+    files_before = read_files(member)
     run_cluster("join", "a.dnslb", "-dir", "there")
-    assert contents(member) == files_before
+    assert read_files(member) == files_before
 
 
 def test_repeated_join_restores_a_lost_configuration(workdir: Path, member: Path) -> None:
-    files_before = contents(member)
+    files_before = read_files(member)
     for path in (member / "dnslb.toml", member / "secrets/raft.key"):
         path.unlink()
     run_cluster("join", "a.dnslb", "-dir", "there")
-    assert contents(member) == files_before
+    assert read_files(member) == files_before
 
 
-def test_join_refuses_while_a_single_instance_is_running(workdir: Path, capsys: Captured) -> None:
+def test_join_refuses_while_a_single_instance_is_running(workdir: Path, capsys: Capture) -> None:
     """Without systemd, join cannot stop it. Its state may be elsewhere."""
     new_cluster()
     (workdir / "there").mkdir()

@@ -15,11 +15,11 @@ from dnslb.cli.cluster import host_file
 from dnslb.config.load import load_config
 from tests.cli.cluster.harness import (
     KEY,
-    Captured,
-    contents,
+    Capture,
     join_error,
     member,
     new_cluster,
+    read_files,
     run_cluster,
     settings,
     workdir,
@@ -30,18 +30,18 @@ __all__ = ["member", "workdir"]
 ROTATED_KEY = KEY.replace("c2VjcmV0", "cm90YXRl")
 
 
-def edit(path: Path, old_text: str, text: str) -> None:
+def edit_file(path: Path, old_text: str, text: str) -> None:
     assert old_text in path.read_text()
     path.write_text(path.read_text().replace(old_text, text))
 
 
 def renew(host: Path, name: str = "a") -> set[str]:
     """Renew a host, and return the names of the files that changed."""
-    files_before = contents(host)
+    files_before = read_files(host)
     run_cluster("renew", name)
     run_cluster("join", f"{name}.dnslb", "-dir", str(host))
     return {
-        path.name for path, content in contents(host).items() if files_before.get(path) != content
+        path.name for path, content in read_files(host).items() if files_before.get(path) != content
     }
 
 
@@ -54,14 +54,14 @@ def settings_in(path: Path) -> str:
 
 @pytest.mark.parametrize("has_state", [True, False])
 def test_renewal_keeps_a_rotated_key_a_ca_bundle_and_an_edited_configuration(
-    workdir: Path, member: Path, has_state: bool, capsys: Captured
+    workdir: Path, member: Path, has_state: bool, capsys: Capture
 ) -> None:
     if not has_state:
         (member / "state").rename(workdir / "lost")
     (member / "secrets/tsig.key").write_text(ROTATED_KEY)
     bundle, path = member / "secrets/ca.crt", member / "dnslb.toml"
     bundle.write_bytes(bundle.read_bytes().replace(b"\n", b"\r\n") * 2)
-    edit(path, "10.0.0.81", "10.0.0.82")
+    edit_file(path, "10.0.0.81", "10.0.0.82")
     path.write_bytes(codecs.BOM_UTF8 + path.read_bytes().replace(b"\n", b"\r\n"))
     assert renew(member) == {"raft.crt", "raft.key"}
     output = capsys.readouterr().out
@@ -73,7 +73,7 @@ def test_renewal_keeps_a_rotated_key_a_ca_bundle_and_an_edited_configuration(
 
 def test_renewal_does_not_restore_a_retired_secret(member: Path) -> None:
     (member / "secrets/tsig.key").rename(member / "secrets/second.key")
-    edit(member / "dnslb.toml", "tsig.key", "second.key")
+    edit_file(member / "dnslb.toml", "tsig.key", "second.key")
     assert renew(member) == {"raft.crt", "raft.key"}
 
 
@@ -91,10 +91,10 @@ def test_first_join_keeps_a_copy_of_a_secret_that_it_replaces(workdir: Path) -> 
     assert (workdir / "there/secrets/tsig.key.before").read_text() == ROTATED_KEY
 
 
-def test_renewal_keeps_the_flags_of_an_agent(workdir: Path, capsys: Captured) -> None:
+def test_renewal_keeps_the_flags_of_an_agent(workdir: Path, capsys: Capture) -> None:
     new_cluster("-agent", "far")
     run_cluster("join", "far.dnslb", "-dir", "far")
-    edit(workdir / "far/agent.env", "-name far", "-name far -debug")
+    edit_file(workdir / "far/agent.env", "-name far", "-name far -debug")
     assert renew(workdir / "far", "far") == {"agent.crt", "agent.key"}
     assert "--name far --debug" in capsys.readouterr().out
 
@@ -124,15 +124,15 @@ def test_renewal_keeps_an_agent_port_certificate_of_another_ca(workdir: Path) ->
     ],
 )
 def test_join_refuses_a_certificate_that_the_member_could_not_start_with(
-    workdir: Path, member: Path, old_text: str, text: str, error: str, capsys: Captured
+    workdir: Path, member: Path, old_text: str, text: str, error: str, capsys: Capture
 ) -> None:
-    edit(member / "dnslb.toml", old_text, text)
+    edit_file(member / "dnslb.toml", old_text, text)
     run_cluster("renew", "a")
     assert error in join_error(workdir, "a.dnslb", capsys)
 
 
 def test_full_disk_leaves_the_old_certificate_with_its_key(
-    workdir: Path, member: Path, monkeypatch: pytest.MonkeyPatch, capsys: Captured
+    workdir: Path, member: Path, monkeypatch: pytest.MonkeyPatch, capsys: Capture
 ) -> None:
     run_cluster("renew", "a")
     synced_fds: list[int] = []
@@ -163,9 +163,9 @@ def test_files_in_the_format_of_release_0_3_0_still_work(workdir: Path, member: 
 
 
 def test_move_changes_only_the_address_and_outdates_the_old_file(
-    workdir: Path, member: Path, capsys: Captured
+    workdir: Path, member: Path, capsys: Capture
 ) -> None:
-    edit(member / "dnslb.toml", "10.0.0.81", "10.0.0.82")
+    edit_file(member / "dnslb.toml", "10.0.0.81", "10.0.0.82")
     old_settings = settings(member / "dnslb.toml")
     (workdir / "a.dnslb").rename(workdir / "old.dnslb")
     run_cluster("move", "a=127.0.0.6")
@@ -179,13 +179,13 @@ def test_move_changes_only_the_address_and_outdates_the_old_file(
 
 
 def test_member_moved_by_hand_is_renewed_after_move_records_it(member: Path) -> None:
-    edit(member / "dnslb.toml", 'address = "127.0.0.1', 'address = "127.0.0.7')
+    edit_file(member / "dnslb.toml", 'address = "127.0.0.1', 'address = "127.0.0.7')
     run_cluster("move", "a=127.0.0.7")
     assert renew(member) == {"raft.crt", "raft.key"}
 
 
 def test_move_updates_the_agent_port_and_explains_a_lost_quorum(
-    workdir: Path, capsys: Captured
+    workdir: Path, capsys: Capture
 ) -> None:
     new_cluster("-agent", "far=127.0.0.8")
     run_cluster("join", "a.dnslb", "-dir", "a")
@@ -232,13 +232,13 @@ def test_agent_port_is_still_renewed_after_all_original_hosts_are_replaced(workd
     ],
 )
 def test_invalid_change_of_hosts_changes_nothing(
-    workdir: Path, args: str, error: str, capsys: Captured
+    workdir: Path, args: str, error: str, capsys: Capture
 ) -> None:
     new_cluster()
-    files_before = contents(workdir)
+    files_before = read_files(workdir)
     run_cluster(*args.split(), code=1)
     assert error in capsys.readouterr().err
-    assert contents(workdir) == files_before
+    assert read_files(workdir) == files_before
 
 
 @pytest.mark.parametrize(
@@ -255,7 +255,7 @@ def test_agent_port_at_the_members_host_name_listens_where_raft_does(
 ) -> None:
     new_cluster("-agent", "far")
     run_cluster("join", "a.dnslb", "-dir", "a")
-    edit(workdir / "a/dnslb.toml", '"127.0.0.1:', '"web-1:')
+    edit_file(workdir / "a/dnslb.toml", '"127.0.0.1:', '"web-1:')
     config = load_config(["-cfg", "a/dnslb.toml", *flags], {})
     assert config.healthd is not None
     assert (config.healthd.listen.host, config.healthd.listen.port) == (listen_host, 8443)

@@ -15,18 +15,18 @@ from dnslb.config.syntax.arguments import format_flag, scan_arguments
 from dnslb.config.syntax.errors import typo_hint
 from dnslb.daemon import process
 
-Captured = pytest.CaptureFixture[str]
+Capture = pytest.CaptureFixture[str]
 
 
 @pytest.fixture(autouse=True)
 def empty_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     for flag in FLAGS:
-        monkeypatch.delenv(flag.variable, raising=False)
+        monkeypatch.delenv(flag.env_variable, raising=False)
 
 
 def test_overview_fits_one_screen_and_lists_every_command(
-    capsys: Captured, monkeypatch: pytest.MonkeyPatch
+    capsys: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(help_lookup, "find_manual", lambda: "/usr/share/doc/dnslb/docs")
     assert run(["--help"]) == 0
@@ -37,7 +37,7 @@ def test_overview_fits_one_screen_and_lists_every_command(
 
 
 @pytest.mark.parametrize("name", PAGES)
-def test_command_help_has_description_options_and_example(name: str, capsys: Captured) -> None:
+def test_command_help_has_description_options_and_example(name: str, capsys: Capture) -> None:
     assert run([*name.split(), "--help"]) == 0
     text = capsys.readouterr().out
     assert run(["help", *name.split()]) == 0
@@ -57,13 +57,13 @@ def test_examples_use_only_flags_that_the_command_accepts(name: str) -> None:
         page, page_args = find_page(args)
         assert page is not None
         assert [
-            arg.written
+            arg.raw_args
             for arg in scan_arguments(page_args, page.flags)
             if arg.name and not arg.flag
         ] == []
 
 
-def test_run_help_lists_every_flag_with_two_dashes(capsys: Captured) -> None:
+def test_run_help_lists_every_flag_with_two_dashes(capsys: Capture) -> None:
     assert run(["run", "--help"]) == 0
     words = capsys.readouterr().out.split()
     assert [flag.name for flag in FLAGS if format_flag(flag.name) not in words] == []
@@ -105,14 +105,14 @@ def test_every_spelling_starts_the_daemon_with_the_file(
         "cluster new a=192.0.2.1",
     ],
 )
-def test_commands_accept_the_aliases_of_cfg(command: str, alias: str, capsys: Captured) -> None:
+def test_commands_accept_the_aliases_of_cfg(command: str, alias: str, capsys: Capture) -> None:
     assert run([*command.split(), alias, "missing.conf"]) == 1
     assert "missing.conf" in (error := capsys.readouterr().err)
     assert "no such file" in error
 
 
 def test_config_is_neither_a_variable_nor_a_key(
-    monkeypatch: pytest.MonkeyPatch, capsys: Captured
+    monkeypatch: pytest.MonkeyPatch, capsys: Capture
 ) -> None:
     monkeypatch.setenv("CONFIG", "missing.toml")
     monkeypatch.setenv("C", "missing.toml")
@@ -132,13 +132,13 @@ def test_config_is_neither_a_variable_nor_a_key(
         ("adopt a.example --form x", "--from"),
     ],
 )
-def test_mistyped_flag_gives_one_error(line: str, suggestion: str, capsys: Captured) -> None:
+def test_mistyped_flag_gives_one_error(line: str, suggestion: str, capsys: Capture) -> None:
     assert run(line.split()) == 1
     [error] = capsys.readouterr().err.splitlines()
     assert error.endswith(f"did you mean {suggestion}?")
 
 
-def test_check_suggests_its_own_options(capsys: Captured) -> None:
+def test_check_suggests_its_own_options(capsys: Capture) -> None:
     assert run(["check", "--ofline"]) == 1
     error, summary = capsys.readouterr().err.splitlines()
     assert error.endswith("did you mean --offline?")

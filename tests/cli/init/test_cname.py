@@ -53,7 +53,7 @@ async def generate_config(
 async def test_cname_becomes_a_load_balancer_with_its_current_target(
     monkeypatch, tmp_path: Path, port, results, url, expect
 ):
-    text = await generate_config(monkeypatch, ExistingRecords(alias=ALIAS), port, **results)
+    text = await generate_config(monkeypatch, ExistingRecords(cname=ALIAS), port, **results)
     (lb,) = Loader(tmp_path).load(text).loadbalancers
     assert ("warning" in text) == (401 in expect)
     assert lb.rtypes == ("CNAME",)
@@ -76,14 +76,14 @@ async def test_path_on_another_port_is_checked_over_http(monkeypatch):
 
 
 async def test_target_that_fails_its_check_is_commented_out(monkeypatch):
-    text = await generate_config(monkeypatch, ExistingRecords(alias=ALIAS), https=status(403))
+    text = await generate_config(monkeypatch, ExistingRecords(cname=ALIAS), https=status(403))
     assert '# record = "CNAME"' in text
     assert "403" in text
 
 
 @pytest.mark.parametrize(
     "records",
-    [ExistingRecords(alias="web.example.org"), ExistingRecords(alias=ALIAS, is_plain_cname=False)],
+    [ExistingRecords(cname="web.example.org"), ExistingRecords(cname=ALIAS, is_plain_cname=False)],
 )
 async def test_alias_in_the_zone_or_of_another_type_gets_no_load_balancer(monkeypatch, records):
     assert "record =" not in await generate_config(monkeypatch, records)
@@ -95,7 +95,7 @@ async def test_target_gets_a_warning_only_if_a_cache_responds(monkeypatch, age):
         await stream.receive_some()
         await stream.send_all(b"HTTP/1.1 200 OK\r\nAge: %d\r\nContent-Length: 0\r\n\r\n" % age)
 
-    async with endpoints.serving(serve) as port:
+    async with endpoints.run_endpoint(serve) as port:
         result = await http.check(Monitor("http", "127.0.0.1", port, "/"))
-    text = await generate_config(monkeypatch, ExistingRecords(alias=ALIAS), https=result)
+    text = await generate_config(monkeypatch, ExistingRecords(cname=ALIAS), https=result)
     assert ("warning" in text) == ("comes from a cache" in text) == bool(age)

@@ -15,7 +15,7 @@ import trio
 
 from dnslb.cli.init import prompts, survey
 from dnslb.cli.init.dns_queries import ExistingRecords
-from dnslb.cli.init.hosted_services import SERVICES, detect_hosted_service
+from dnslb.cli.init.hosted_services import DNS_SERVICES, detect_hosted_service
 from dnslb.cli.init.main import run
 from dnslb.cli.init.name_servers.local_servers import LocalNameServers
 from dnslb.cli.init.probes.application_check import ApplicationCheck, Evidence
@@ -102,7 +102,7 @@ def test_name_with_paths_gets_a_table_after_the_plain_names() -> None:
     check = ApplicationCheck(
         Evidence("GET", "/up", ClientResponse(200, {}, b"")),
         Evidence("OPTIONS", "/", ClientResponse(405, {}, b"")),
-        limits_rate=True,
+        is_rate_limited=True,
     )
     sites = [
         replace(plain_site, name="app.example.org", web=replace(plain_site.web, application=check)),
@@ -126,7 +126,7 @@ def test_name_with_paths_gets_a_table_after_the_plain_names() -> None:
 
 def test_names_that_need_manual_input_get_an_explanation() -> None:
     text = config_text(
-        SurveyedName("old.example.org", LOCATION, ExistingRecords(alias="www.example.org")),
+        SurveyedName("old.example.org", LOCATION, ExistingRecords(cname="www.example.org")),
         SurveyedName("new.example.org", LOCATION, ExistingRecords()),
         surveyed_name("gone.example.org", DetectionResult("http", A, problem=Reason("refused"))),
     )
@@ -174,7 +174,7 @@ def test_zones_that_need_different_providers_are_refused(monkeypatch: pytest.Mon
 
 def test_autodns_needs_a_user() -> None:
     location = hosted_service_location(
-        "example.org", (), detect_hosted_service(["a.ns14.net"]) or SERVICES[0]
+        "example.org", (), detect_hosted_service(["a.ns14.net"]) or DNS_SERVICES[0]
     )
     text = config_text(SurveyedName("www.example.org", location, ExistingRecords((A,)), 443))
     assert "enter your user name below, and put the password in the environment" in text
@@ -217,7 +217,7 @@ def test_dns_service_is_identified_by_its_name_servers(
 
 
 def test_risky_write_behaviour_is_left_for_the_operator_to_accept() -> None:
-    by_title = {service.title: service for service in SERVICES}
+    by_title = {service.title: service for service in DNS_SERVICES}
     assert by_title["DigitalOcean"].unsafe_write_behaviour == "gap"
     assert by_title["Hetzner"].unsafe_write_behaviour is None
     location = replace(

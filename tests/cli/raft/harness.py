@@ -17,7 +17,7 @@ from dnslb.election.raft.consensus.log import (
 )
 from dnslb.election.raft.storage.sqlite_store import SqliteStore
 
-Captured = pytest.CaptureFixture[str]
+Capture = pytest.CaptureFixture[str]
 BOTH_DEAD_FLAGS = ("--dead", "b", "--dead=c")
 
 
@@ -50,7 +50,7 @@ def raft_dir(tmp_path: Path) -> Path:
 
 
 class RaftCli:
-    def __init__(self, raft_dir: Path, capsys: Captured) -> None:
+    def __init__(self, raft_dir: Path, capsys: Capture) -> None:
         self.raft_dir = raft_dir
         self._capsys = capsys
         self.out = self.err = ""
@@ -65,5 +65,5 @@ class RaftCli:
 
 
 @pytest.fixture
-def raft_cli(raft_dir: Path, capsys: Captured) -> RaftCli:
+def raft_cli(raft_dir: Path, capsys: Capture) -> RaftCli:
     return RaftCli(raft_dir, capsys)

@@ -19,11 +19,11 @@ from dnslb.election.raft.storage.sqlite_store import SqliteStore
 STATEMENTS_MAX = 40
 
 
-def kill() -> None:
+def kill_self() -> None:
     os.kill(os.getpid(), signal.SIGKILL)
 
 
-def recover_and_die(raft_dir: Path, kill_step: int) -> int:
+def recover_and_crash(raft_dir: Path, kill_step: int) -> int:
     """Recover, and kill the process before that statement, or after the last if there are fewer."""
     commit = SqliteStore.commit
 
@@ -34,12 +34,12 @@ def recover_and_die(raft_dir: Path, kill_step: int) -> int:
             nonlocal statement_count
             statement_count += 1
             if statement_count == kill_step:
-                kill()
+                kill_self()
 
         self._database.set_trace_callback(count)
         commit(self, batch)
         if statement_count == kill_step - 1:
-            kill()
+            kill_self()
 
     SqliteStore.commit = commit_and_die  # type: ignore[method-assign]
     argv = ["raft", "recover", "-election", "raft", "-instance-id", "a"]
@@ -54,7 +54,7 @@ def main(raft_dir: Path) -> None:
         child_pid = os.fork()
         if child_pid == 0:
             os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
-            os._exit(recover_and_die(copy_dir, kill_step))
+            os._exit(recover_and_crash(copy_dir, kill_step))
         _, status = os.waitpid(child_pid, 0)
         print(kill_step, "killed" if os.WIFSIGNALED(status) else os.waitstatus_to_exitcode(status))
         if not os.WIFSIGNALED(status):

@@ -30,7 +30,7 @@ from dnslb.election.state_directory import StateDirectory
 from dnslb.net.clock import wall_s
 from tests.cli.raft.harness import (
     BOTH_DEAD_FLAGS,
-    Captured,
+    Capture,
     RaftCli,
     bare_environment,
     raft_cli,
@@ -154,7 +154,7 @@ def test_recover_warns_if_the_lost_members_are_needed_as_agents(raft_cli: RaftCl
     )
 
 
-def test_the_guide_shows_what_is_printed(tmp_path: Path, capsys: Captured) -> None:
+def test_the_guide_shows_what_is_printed(tmp_path: Path, capsys: Capture) -> None:
     guide = (ROOT / "docs" / "operations/disaster-recovery.md").read_text()
     [block] = re.findall(r"-dry-run\n +```\n +```\n(.+?)\n +```\n", guide, re.DOTALL)
     guide_output = textwrap.dedent(block).replace("/var/lib/dnslb", str(tmp_path))
@@ -216,7 +216,7 @@ def test_invalid_arguments_change_nothing(
     assert read_member(raft_cli.raft_dir) == old_state
 
 
-def test_other_elections_and_subcommands_are_refused(capsys: Captured) -> None:
+def test_other_elections_and_subcommands_are_refused(capsys: Capture) -> None:
     assert run(["raft", "recover", "-election", "singleton", "-instance-id", "a"]) == 1
     assert "raft recover requires --election raft, not singleton" in capsys.readouterr().err
     assert run(["raft", "add_voter", "b"]) == 1

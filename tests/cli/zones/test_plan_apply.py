@@ -50,7 +50,7 @@ HELD_CHANGE = change(state="held")
 
 @pytest.fixture(autouse=True)
 def long_advice_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(plan_apply, "ADVICE_S_MAX", WAIT_TIMEOUT_S)
+    monkeypatch.setattr(plan_apply, "ADVICE_TIMEOUT_S", WAIT_TIMEOUT_S)
 
 
 class Daemon(FakeOperations):
@@ -154,8 +154,8 @@ def test_held_configuration_change_has_the_id_of_its_a_and_aaaa_changes() -> Non
 
 
 REJECTED_STATE = OperatorState(dropped={HELD_CHANGE.id: Approval(HELD_CHANGE.id, "kim", NOW_WALL)})
-STANDBY = ClusterView("follower", 3, ("other", ""), ())
-LEADERLESS = ClusterView("candidate", 3, None, ())
+FOLLOWER_VIEW = ClusterView("follower", 3, ("other", ""), ())
+LEADERLESS_VIEW = ClusterView("candidate", 3, None, ())
 
 
 def paused_state(scope: str) -> OperatorState:
@@ -181,8 +181,8 @@ def paused_state(scope: str) -> OperatorState:
             f"to apply it anyway, run dnslbctl approve {HELD_CHANGE.id}",
         ),
         ({"dry_run": True}, None, "restart it without --dry-run"),
-        ({}, LEADERLESS, "there is no leader"),
-        ({}, STANDBY, "apply the plan on the leader, other"),
+        ({}, LEADERLESS_VIEW, "there is no leader"),
+        ({}, FOLLOWER_VIEW, "apply the plan on the leader, other"),
     ],
 )
 async def test_apply_is_refused_when_the_leader_cannot_write(

@@ -18,19 +18,19 @@ from hypothesis import given, strategies as st
 from dnslb.cli.check import main
 from dnslb.cli.main import run
 from dnslb.config.config import Config
-from dnslb.config.legacy.convert import Conversion, convert
+from dnslb.config.legacy.convert import ConversionResult, convert
 from dnslb.config.load import load_config
 from dnslb.config.provider_sections import AutodnsConfig
 from dnslb.config.syntax.errors import ConfigProblems, Problem
 from dnslb.config.syntax.yaml_nodes import parse_yaml
 
-Captured = pytest.CaptureFixture[str]
-GOLDEN = Path(__file__).parent / "converted"
+Capture = pytest.CaptureFixture[str]
+GOLDEN_DIR = Path(__file__).parent / "converted"
 SECRET = "hunter2secret"
 EMPTY_ENVIRON: dict[str, str] = {}
 
 
-def convert_text(text: str, owner_id: str | None = None) -> Conversion:
+def convert_text(text: str, owner_id: str | None = None) -> ConversionResult:
     file = parse_yaml("dnslb.yaml", text)
     assert not isinstance(file, Problem), file
     return convert(file, owner_id)
@@ -44,10 +44,10 @@ def values(text: str, owner_id: str | None = None) -> dict[str, Any]:
 
 
 def test_converted_file_and_warnings_match_the_golden_files(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Captured
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Capture
 ) -> None:
     """Regenerate the files with WRITE_GOLDEN=1, and review the diff."""
-    monkeypatch.chdir(GOLDEN)
+    monkeypatch.chdir(GOLDEN_DIR)
     assert run(["config", "convert", "dnslb.yaml"]) == 0
     output = capsys.readouterr()
     if os.environ.get("WRITE_GOLDEN"):
@@ -142,7 +142,7 @@ ROUND_TRIPS = [
 @pytest.mark.parametrize(("election", "provider", "list_style", "general_style"), ROUND_TRIPS)
 def test_converted_file_passes_dnslb_check(
     tmp_path: Path,
-    capsys: Captured,
+    capsys: Capture,
     monkeypatch: pytest.MonkeyPatch,
     election: str,
     provider: str,
@@ -171,7 +171,7 @@ def test_converted_file_passes_dnslb_check(
     assert SECRET not in output.out + output.err
     config = load_config(arguments, environment(tmp_path))
     urls_by_name = {
-        lb.name: [e.monitor.plain_url for e in lb.endpoints] for lb in config.loadbalancers
+        lb.name: [e.monitor.go_agent_url for e in lb.endpoints] for lb in config.loadbalancers
     }
     assert urls_by_name == {
         "www.example.org": ["http://192.0.2.1:80", "tcp://192.0.2.2:443"],
@@ -380,7 +380,7 @@ def test_misspelled_key_gets_a_suggestion() -> None:
 # ------------------------------------------------------------------------------- the command
 
 
-def test_output_file_is_private_and_never_overwritten(tmp_path: Path, capsys: Captured) -> None:
+def test_output_file_is_private_and_never_overwritten(tmp_path: Path, capsys: Capture) -> None:
     source, target = tmp_path / "f.yaml", tmp_path / "f.toml"
     source.write_text("dnsProvider: autodns\n")
     old_umask = os.umask(0)
@@ -398,7 +398,7 @@ def test_output_file_is_private_and_never_overwritten(tmp_path: Path, capsys: Ca
     assert "cannot be written: No such file" in capsys.readouterr().err
 
 
-def test_nothing_is_written_if_the_input_has_an_error(tmp_path: Path, capsys: Captured) -> None:
+def test_nothing_is_written_if_the_input_has_an_error(tmp_path: Path, capsys: Capture) -> None:
     source, target = tmp_path / "f.yaml", tmp_path / "f.toml"
     source.write_text("port: x\n")
     assert run(["config", "convert", str(source), "-o", str(target)]) == 1
@@ -422,7 +422,7 @@ def test_nothing_is_written_if_the_input_has_an_error(tmp_path: Path, capsys: Ca
     ],
 )
 def test_invalid_usage_exits_with_an_error(
-    args: tuple[str, ...], message: str, capsys: Captured
+    args: tuple[str, ...], message: str, capsys: Capture
 ) -> None:
     assert run(["config", *args]) == 1
     assert message in capsys.readouterr().err

@@ -13,7 +13,7 @@ from dnslb.config.legacy.convert import convert
 from dnslb.config.syntax.errors import ConfigProblems, Problem
 from dnslb.config.syntax.yaml_nodes import FILE_BYTES_MAX, parse_yaml
 
-Captured = pytest.CaptureFixture[str]
+Capture = pytest.CaptureFixture[str]
 SECRET = "hunter2secret"
 
 
@@ -101,7 +101,7 @@ def test_aliases_of_aliases_are_bounded() -> None:
     ]
 
 
-def test_a_large_file_is_not_read(tmp_path: Path, capsys: Captured) -> None:
+def test_a_large_file_is_not_read(tmp_path: Path, capsys: Capture) -> None:
     path = tmp_path / "f.yaml"
     path.write_bytes(b"#" * (FILE_BYTES_MAX + 1))
     assert run(["config", "convert", str(path)]) == 1

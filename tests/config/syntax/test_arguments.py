@@ -214,12 +214,12 @@ def test_list_with_more_than_1000_entries_is_rejected() -> None:
 
 def test_every_flag_has_a_variable_and_a_key_of_its_own() -> None:
     assert len(FLAGS_BY_NAME) == len(FLAGS)
-    assert len({flag.variable for flag in FLAGS}) == len(FLAGS)
+    assert len({flag.env_variable for flag in FLAGS}) == len(FLAGS)
     assert len(FLAGS_BY_KEY) == len(FLAGS) - 1
-    assert FLAGS_BY_NAME["autodns-password"].variable == "AUTODNS_PASSWORD"
-    assert FLAGS_BY_NAME["k8s-lock-namespace"].variable == "K8S_LOCK_NAMESPACE"
+    assert FLAGS_BY_NAME["autodns-password"].env_variable == "AUTODNS_PASSWORD"
+    assert FLAGS_BY_NAME["k8s-lock-namespace"].env_variable == "K8S_LOCK_NAMESPACE"
     for flag in FLAGS:
-        assert flag.belongs_to is None or flag.belongs_to[0] in FLAGS_BY_NAME
+        assert flag.requirement is None or flag.requirement[0] in FLAGS_BY_NAME
 
 
 def test_go_helm_chart_arguments_load_with_the_migration_guide_flags() -> None:

@@ -12,7 +12,7 @@ from tests.tidy import ROOT
 ERROR_PREFIX = 'dnslb.toml:2: lb."a.example"[0]: '
 
 
-def lb_of(endpoint: str) -> str:
+def lb_toml(endpoint: str) -> str:
     return f'[lb]\n"a.example" = [{endpoint}]\n'
 
 
@@ -53,12 +53,12 @@ def test_example_in_the_health_check_guide_loads(loader: Loader) -> None:
 def test_invalid_exec_endpoint_gives_one_error(
     loader: Loader, endpoint: str, sentence: str
 ) -> None:
-    (problem,) = loader.problems(lb_of(endpoint))
+    (problem,) = loader.problems(lb_toml(endpoint))
     assert problem.startswith(f"{ERROR_PREFIX}{sentence}")
 
 
 def test_exec_check_that_cannot_run_gives_a_warning(loader: Loader) -> None:
-    toml = lb_of('"exec://192.0.2.1/none/check", "exec://192.0.2.1/etc/passwd"')
+    toml = lb_toml('"exec://192.0.2.1/none/check", "exec://192.0.2.1/etc/passwd"')
     warnings = loader.warnings(
         toml, argv=[*MINIMAL_ARGV, "-agent", "one", "-agent", "a", "-agent", "b"]
     )
@@ -68,12 +68,14 @@ def test_exec_check_that_cannot_run_gives_a_warning(loader: Loader) -> None:
         "endpoints with exec checks will not fail over: their health will stay unknown",
     ):
         assert any(sentence in line for line in warnings), warnings
-    assert not any("exec" in line for line in loader.warnings(lb_of('"exec://192.0.2.1/bin/true"')))
+    assert not any(
+        "exec" in line for line in loader.warnings(lb_toml('"exec://192.0.2.1/bin/true"'))
+    )
 
 
 @pytest.mark.parametrize("port", ["", ":25"])
 def test_exec_endpoint_with_host_name_becomes_a_discovery_source(loader: Loader, port: str) -> None:
-    toml = lb_of(f'"exec://mail.example.org{port}/bin/true {{host}} -f a@example.org"')
+    toml = lb_toml(f'"exec://mail.example.org{port}/bin/true {{host}} -f a@example.org"')
     (lb,) = loader.load(toml).loadbalancers
     (pattern,) = lb.configured
     assert lb.sources[0].place == "mail.example.org"

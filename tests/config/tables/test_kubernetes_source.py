@@ -6,7 +6,7 @@ import pytest
 
 from dnslb.config.tables.cname import find_errors
 from dnslb.config.tables.endpoint_sources import read_sources
-from dnslb.config.tables.kubernetes_source import KubernetesSource, read_place, read_url
+from dnslb.config.tables.kubernetes_source import KubernetesSource, parse_url, read_url
 from dnslb.errors import InvalidValue
 
 SECRET = "eyJhbGciOiJSUzI1NiJ9"
@@ -51,7 +51,7 @@ def test_url_gives_the_objects_and_the_check(
     url: str, source: KubernetesSource, monitor: str
 ) -> None:
     (parsed_source,) = read_sources(url, {}, {})
-    assert read_place(parsed_source.place) == source
+    assert parse_url(parsed_source.place) == source
     assert [pattern.monitor.url for pattern in parsed_source.patterns] == [monitor]
 
 

@@ -9,7 +9,7 @@ import pytest
 import trustme
 
 from dnslb.config.load import load_config
-from dnslb.config.syntax.errors import ConfigProblems, describe_found
+from dnslb.config.syntax.errors import ConfigProblems, describe_value
 from dnslb.config.tables import loadbalancers
 from dnslb.config.tables.table_keys import (
     LB_KEYS,
@@ -320,7 +320,7 @@ def test_a_login_in_an_endpoint_is_refused_without_repeating_it(loader: Loader, 
     (problem,) = loader.problems(f'{LB}endpoints = ["{url}"]')
     assert 'user = "NAME" and password = "file:PATH"' in problem
     assert "geheim" not in problem
-    assert "geheim" not in describe_found(url)
+    assert "geheim" not in describe_value(url)
 
 
 def test_a_path_may_have_an_at_sign(loader: Loader) -> None:

@@ -67,7 +67,7 @@ def test_error_at_startup_marks_only_its_table_as_faulty(loader):
         f'{TABLE_HEADER}{FROM_LINE}max-names = 0\n[lb]\n"www.example.org" = ["192.0.2.1"]'
     )
     config = load_config(["-cfg", str(loader.file), *MINIMAL_ARGV], {}, at_start=True)
-    assert [bool(lb.fault) for lb in config.with_templates] == [False, True]
+    assert [bool(lb.fault) for lb in config.lbs_and_templates] == [False, True]
 
 
 def test_members_compare_the_table(loader):

@@ -13,7 +13,7 @@ from dnslb.model.balancers.merge_discovered_endpoints import Target, with_discov
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.service_protocols import SERVICES
 from dnslb.model.votes.health import DOWN, UP
-from dnslb.sources.receiver.codec import WireMonitors, read_monitors, write_statuses
+from dnslb.sources.receiver.codec import WireMonitors, parse_monitors, write_statuses
 from tests.config.loading import Loader
 
 LB = '[lb."db.example.org"]\n'
@@ -54,7 +54,7 @@ def test_older_agents_get_a_service_check_as_a_tcp_check(loader: Loader) -> None
 def test_service_check_and_tcp_check_of_one_port_get_separate_votes(loader: Loader) -> None:
     other_table = '[lb."b.example.org"]\nendpoints = ["tcp://192.0.2.1:6379"]'
     monitors = wire_monitors(loader, f'endpoints = ["redis://192.0.2.1"]\n{other_table}')
-    fetched, votes = read_monitors(monitors.rich_body, is_rich=True), bytes([DOWN, UP])
+    fetched, votes = parse_monitors(monitors.rich_body, is_rich=True), bytes([DOWN, UP])
     assert len(set(fetched.ids)) == 2
     assert monitors.match(write_statuses(fetched, votes, {}), is_rich=True).votes == votes
 
@@ -75,7 +75,7 @@ def test_dns_and_tls_checks_reach_agents_but_not_the_go_agent(loader: Loader) ->
     toml = 'endpoints = ["dns://192.0.2.1/A.example.", "tls://192.0.2.1:993"]\n'
     toml += 'server-name = "a.example"'
     monitors = wire_monitors(loader, toml)
-    query, handshake = read_monitors(monitors.rich_body, is_rich=True).monitors.monitors
+    query, handshake = parse_monitors(monitors.rich_body, is_rich=True).monitors.monitors
     assert query.url == "dns://192.0.2.1:53/a.example"
     assert handshake.http is not None
     assert (handshake.http.server_name, monitors.legacy_body) == ("a.example", b"[]")
@@ -127,7 +127,7 @@ def test_send_and_expect_text_apply_to_tls_checks(loader: Loader) -> None:
 def test_only_smtp_without_a_timeout_waits_longer_for_the_greeting(loader: Loader) -> None:
     smtp = 'endpoints = ["smtp://192.0.2.1"]\n'
     monitor_list = wire_monitors(loader, f'{smtp}[lb."b.example.org"]\n{smtp}timeout = 1').monitors
-    assert [(monitor.timeout_s, monitor.limit_s) for monitor in monitor_list.monitors] == [
+    assert [(monitor.timeout_s, monitor.time_limit_s) for monitor in monitor_list.monitors] == [
         (1, 10),
         (1, 1),
     ]
@@ -136,7 +136,7 @@ def test_only_smtp_without_a_timeout_waits_longer_for_the_greeting(loader: Loade
 
 def test_redis_login_needs_no_role(loader: Loader) -> None:
     toml = 'endpoints = ["redis://192.0.2.1"]\nuser = "me"\npassword = "hunter2"'
-    (monitor,) = read_monitors(
+    (monitor,) = parse_monitors(
         wire_monitors(loader, toml).rich_body, is_rich=True
     ).monitors.monitors
     assert monitor.password is not None

@@ -12,7 +12,7 @@ from dnslb.control.metrics.endpoint_availability import ENDPOINTS_MAX, EndpointT
 from dnslb.control.metrics.families import Counters, families
 from dnslb.daemon.observe.metrics_observer import MetricsObserver
 from dnslb.model.views.status import LoadBalancerView
-from tests.control.metrics.samples import BUILD, samples_of
+from tests.control.metrics.samples import BUILD_INFO, samples_of
 from tests.doubles.operations import NOW, SINGLETON_CLUSTER, change, ep, lb, make_status
 
 NAME = "www.example.org"
@@ -24,19 +24,19 @@ class Daemon:
 
     def __init__(self, enabled: bool | None = None) -> None:
         self.counters = Counters(endpoints=EndpointTally(enabled))
-        self._observations = MetricsObserver(self.counters)
+        self._observer = MetricsObserver(self.counters)
         self._now = NOW
 
     async def publish_status(self, seconds: float, *views: LoadBalancerView, changes=()) -> None:
         """``changes`` come with the status, ``seconds`` go by after it."""
         status = replace(make_status(*views), at=self._now, changes=changes)
-        self._observations.record_status(status)
+        self._observer.record_status(status)
         await wait_all_tasks_blocked()
         self._now = self._now.later(seconds)
         self.status = replace(status, at=self._now)
 
     def metric_values(self, metric: str) -> dict[str, float]:
-        metrics = families(self.status, SINGLETON_CLUSTER, self.counters, BUILD, self._now)
+        metrics = families(self.status, SINGLETON_CLUSTER, self.counters, BUILD_INFO, self._now)
         samples = samples_of("".join(family.text() for family in metrics))
         series = samples.get(f"dnslb_endpoint_{metric}", {})
         return {address: value for (_, _, address), value in series.items()}

@@ -15,15 +15,15 @@ from dnslb.control.metrics.families import (
     CheckCounters,
     Counters,
     by_label,
+    counter_total,
     families,
-    total,
 )
 from dnslb.model.dns.records import ServerLag
 from dnslb.model.election.cluster import ClusterView
 from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.model.operator_commands import OperatorState, Pause
 from dnslb.model.views.status import Status, ZoneView
-from tests.control.metrics.samples import BUILD, samples_of
+from tests.control.metrics.samples import BUILD_INFO, samples_of
 from tests.doubles.operations import (
     NOW,
     NOW_WALL,
@@ -85,7 +85,7 @@ def metrics_text(
     status: Status = STATUS, cluster: ClusterView = SINGLETON_CLUSTER, **kwargs: object
 ) -> str:
     counters = Counters(**kwargs)  # type: ignore[arg-type]
-    return "".join(f.text() for f in families(status, cluster, counters, BUILD, NOW))
+    return "".join(f.text() for f in families(status, cluster, counters, BUILD_INFO, NOW))
 
 
 @pytest.mark.parametrize("name", LEGACY_METRICS)
@@ -179,7 +179,11 @@ def test_per_endpoint_series_appear_only_below_limit_or_if_enabled() -> None:
     ):
         counters = Counters(endpoints=EndpointTally(enabled))
         metrics = families(
-            replace(status, loadbalancers=loadbalancers), SINGLETON_CLUSTER, counters, BUILD, NOW
+            replace(status, loadbalancers=loadbalancers),
+            SINGLETON_CLUSTER,
+            counters,
+            BUILD_INFO,
+            NOW,
         )
         samples = samples_of("".join(family.text() for family in metrics))
         assert samples.get("dnslb_endpoint_up") == expected
@@ -274,7 +278,7 @@ def test_daemon_counters_are_exported() -> None:
     counters.dns_sync_ms.observe(30)
     counters.decided_to_applied_s.observe(0.004)
     counters.checks = lambda: CheckCounters(started=90, missed=8, idle_connections=7)
-    text = "".join(f.text() for f in families(STATUS, SINGLETON_CLUSTER, counters, BUILD, NOW))
+    text = "".join(f.text() for f in families(STATUS, SINGLETON_CLUSTER, counters, BUILD_INFO, NOW))
     samples = samples_of(text)
     assert samples["dnslb_loop_stalls_total"] == {(): 4}
     assert samples["dnslb_loop_stall_seconds_max"] == {(): 0.5}
@@ -290,8 +294,8 @@ def test_daemon_counters_are_exported() -> None:
 def test_controller_counters_are_grouped_and_summed_by_label() -> None:
     counters = {"writes:a": 1.0, "writes:b": 2.0, "writes": 4.0, "writes_lost:a": 8.0}
     assert by_label(counters, "writes") == {"a": 1.0, "b": 2.0}
-    assert total(counters, "writes") == 7.0
-    assert total(counters, "writes", "writes_lost") == 15.0
+    assert counter_total(counters, "writes") == 7.0
+    assert counter_total(counters, "writes", "writes_lost") == 15.0
 
 
 def test_the_reference_lists_every_metric_with_its_type_and_labels() -> None:
@@ -302,7 +306,7 @@ def test_the_reference_lists_every_metric_with_its_type_and_labels() -> None:
         if len(cells) == 4 and cells[0].startswith("`"):
             rows[cells[0].strip("`")] = (cells[1], cells[2].replace("`", ""))
     exported_metrics = {}
-    for family in families(STATUS, SINGLETON_CLUSTER, Counters(), BUILD, NOW):
+    for family in families(STATUS, SINGLETON_CLUSTER, Counters(), BUILD_INFO, NOW):
         kind = "histogram" if isinstance(family, Histogram) else family.kind
         labels = () if isinstance(family, Histogram) else family.labels
         exported_metrics[family.name] = (kind, ", ".join(labels))

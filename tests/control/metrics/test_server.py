@@ -11,7 +11,7 @@ from trio.testing import MockClock
 
 from dnslb.control.metrics.exposition import CONTENT_TYPE
 from dnslb.control.metrics.families import BuildInfo, Counters
-from dnslb.control.metrics.server import LIMITS, make_handler
+from dnslb.control.metrics.server import HTTP_LIMITS, make_handler
 from dnslb.model.election.lease import Lease
 from dnslb.net.clock import FakeClock
 from dnslb.net.http.messages import Handler, HttpError, ServerRequest
@@ -102,7 +102,7 @@ async def test_other_paths_and_methods_are_rejected(method: str, path: str, stat
 async def test_metrics_and_healthz_are_served_over_tcp() -> None:
     daemon = Daemon()
     errors: list[Exception] = []
-    server = HttpServer(daemon.handler, limits=LIMITS, on_error=errors.append)
+    server = HttpServer(daemon.handler, limits=HTTP_LIMITS, on_error=errors.append)
     listeners = await open_tcp(0)
     port = bound_port(listeners[0])
 

@@ -15,13 +15,13 @@ class FakeAlerts:
     """Implements `dnslb.ports.Alerts`."""
 
     def __init__(self) -> None:
-        self.sentences: dict[str | None, str] = {}
+        self.messages: dict[str | None, str] = {}
 
     def put(self, severity: str, kind: str, subject: str, sentence: str, next_step: str) -> None:
-        self.sentences[subject] = sentence
+        self.messages[subject] = sentence
 
     def clear(self, kind: str, subject: str | None = None) -> None:
-        del self.sentences[subject]
+        del self.messages[subject]
 
 
 def report(agent: str, expiring: dict[int, float], *, complete: bool = True) -> Report:
@@ -41,19 +41,19 @@ def test_expiry_alerts_are_grouped_by_day_and_resolve_on_renewal() -> None:
         "1970-01-02": f"the certificate of {', '.join(urls)} expires on 1970-01-02",
         "1970-01-03": "the certificate of https://192.0.2.5:443 expires on 1970-01-03",
     }
-    assert alerts.sentences == expected_alerts
+    assert alerts.messages == expected_alerts
     certificates.add_report(report("a", {}, complete=False), agents)  # it has restarted
-    assert alerts.sentences == expected_alerts
+    assert alerts.messages == expected_alerts
     certificates.add_report(report("a", {}), agents)
-    assert list(alerts.sentences) == ["1970-01-02"]
+    assert list(alerts.messages) == ["1970-01-02"]
     certificates.add_report(report("a", {}), ["a"])  # b has left the configuration
-    assert alerts.sentences == {}
+    assert alerts.messages == {}
 
 
 def test_own_client_certificate_has_an_alert_until_it_is_renewed() -> None:
     alerts = FakeAlerts()
     certificates = ExpiringCertificates(alerts)
     certificates.set_own_expiries({"/a.pem": DAY_S})
-    assert "/a.pem has the expiry date 1970-01-02 00:00Z" in alerts.sentences["/a.pem"]
+    assert "/a.pem has the expiry date 1970-01-02 00:00Z" in alerts.messages["/a.pem"]
     certificates.set_own_expiries({})
-    assert alerts.sentences == {}
+    assert alerts.messages == {}

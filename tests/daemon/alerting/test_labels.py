@@ -20,7 +20,7 @@ WWW = "www.example.org"
 def test_label_of_a_held_change_has_its_name_once(
     kind: str, subject: str, expected_label: str
 ) -> None:
-    facts = AlertFacts(held=("1a2b",), shown_subject=WWW)
+    facts = AlertFacts(held_ids=("1a2b",), shown_subject=WWW)
     assert label_of(StatusAlert("critical", kind, subject, 0.0, "", "", None, facts)).endswith(
         expected_label
     )

@@ -16,7 +16,7 @@ from dnslb.daemon.alerting.log import AlertLog
 from dnslb.daemon.alerting.log_throttle import (
     BURST_LINES,
     INFO_DELAY_S,
-    STABLE_S,
+    STABLE_PERIOD_S,
     AlertChange,
     AlertChanges,
 )
@@ -68,7 +68,7 @@ class AlertLogHarness:
         self.mono = 0.0
         self.log = AlertLog(lambda: self.mono)
 
-    def show(
+    def publish(
         self, *alerts: StatusAlert, after_s: float = 0.0, lease: Lease | None = None
     ) -> list[dict[str, Any]]:
         """Publish a status with these alerts, and return the new lines."""
@@ -92,22 +92,22 @@ def test_alert_is_logged_once_at_its_severity_and_when_it_resolves(
     severity: Severity, level: str
 ) -> None:
     alert_log, raft_alert = AlertLogHarness(), alert(severity, "raft-no-leader", "m1")
-    (firing_line,) = alert_log.show(raft_alert)
+    (firing_line,) = alert_log.publish(raft_alert)
     assert summaries([firing_line]) == [f"{level} alert firing: it failed"]
     identity = {"kind": "raft-no-leader", "subject": "m1", "severity": severity}
     assert firing_line["fields"] == {**identity, "state": "firing", "next": "fix it"}
-    assert alert_log.show(raft_alert, after_s=86400) == []
-    (resolved_line,) = alert_log.show()
+    assert alert_log.publish(raft_alert, after_s=86400) == []
+    (resolved_line,) = alert_log.publish()
     assert summaries([resolved_line]) == ["info alert resolved: no leader"]
     assert resolved_line["fields"] == {**identity, "state": "resolved"}
 
 
 def test_resolved_line_has_the_title_and_subject_instead_of_the_text() -> None:
     alert_log = AlertLogHarness()
-    alert_log.show(
+    alert_log.publish(
         alert("critical", "outage", "192.0.2.1")._replace(facts=AlertFacts(names=(WWW,)))
     )
-    assert summaries(alert_log.show()) == [f"info alert resolved: outage ({WWW})"]
+    assert summaries(alert_log.publish()) == [f"info alert resolved: outage ({WWW})"]
 
 
 def failing_lb(name: str, state: LoadBalancerState, *addresses: str) -> LoadBalancerView:
@@ -131,11 +131,11 @@ def test_resolved_line_names_only_an_address_that_failed_in_all_its_names(
         API: failing_lb(API, "degraded", *api_down),
     }
     alert_log = AlertLogHarness(loadbalancers=views)
-    alert_log.show(
+    alert_log.publish(
         alert("warning", "outage", "192.0.2.2")._replace(facts=AlertFacts(names=(API, WWW)))
     )
     alert_log.status = replace(alert_log.status, loadbalancers={WWW: lb(WWW), API: lb(API)})
-    assert summaries(alert_log.show()) == [f"info alert resolved: endpoint failure ({label})"]
+    assert summaries(alert_log.publish()) == [f"info alert resolved: endpoint failure ({label})"]
 
 
 def test_outage_title_omits_a_name_that_is_only_degraded() -> None:
@@ -145,7 +145,7 @@ def test_outage_title_omits_a_name_that_is_only_degraded() -> None:
     }
     alert_log = AlertLogHarness(loadbalancers=views)
     outage = alert("critical", "outage", "192.0.2.1")._replace(facts=AlertFacts(names=(WWW, API)))
-    alert_log.show(outage)
+    alert_log.publish(outage)
     alerts = (outage, alert("critical", "all-down")._replace(part_of="192.0.2.1"))
     incidents = IncidentLog((), Now(0, 0, 0))
     for second in range(10):
@@ -154,30 +154,30 @@ def test_outage_title_omits_a_name_that_is_only_degraded() -> None:
         )
     assert [incident.title for incident in incidents.incidents] == [f"outage ({WWW})"]
     alert_log.status = replace(alert_log.status, loadbalancers={WWW: lb(WWW), API: lb(API)})
-    assert summaries(alert_log.show()) == [f"info alert resolved: outage ({WWW})"]
+    assert summaries(alert_log.publish()) == [f"info alert resolved: outage ({WWW})"]
 
 
 def test_recovery_of_a_name_that_dns_does_not_serve_resolves_its_alert() -> None:
     view = lb(WWW, ep("http://192.0.2.1:80"), state="unknown", unserved=True)
     alert_log = AlertLogHarness(loadbalancers={WWW: view})
-    alert_log.show(alert("critical", "all-down"))
-    assert summaries(alert_log.show()) == [f"info alert resolved: all endpoints down ({WWW})"]
+    alert_log.publish(alert("critical", "all-down"))
+    assert summaries(alert_log.publish()) == [f"info alert resolved: all endpoints down ({WWW})"]
 
 
 def test_alert_of_a_rejection_that_is_still_recorded_is_closed_not_resolved() -> None:
     alert_log = AlertLogHarness()
     operator = replace(alert_log.status.operator, dropped={"c1": Approval("c1", "kim", 0.0)})
     alert_log.status = replace(alert_log.status, operator=operator)
-    alert_log.show(alert("info", "dropped", "c1"))
-    alert_log.show(alert("info", "dropped", "c1"), after_s=INFO_DELAY_S)
-    assert summaries(alert_log.show()) == [
+    alert_log.publish(alert("info", "dropped", "c1"))
+    alert_log.publish(alert("info", "dropped", "c1"), after_s=INFO_DELAY_S)
+    assert summaries(alert_log.publish()) == [
         "info alert closed: change rejected (change c1); the change is not needed at the moment"
     ]
 
 
 def test_resolved_line_reports_that_the_name_was_removed() -> None:
     alert_log = AlertLogHarness(loadbalancers={WWW: lb(WWW, ep("http://192.0.2.1:80"))})
-    alert_log.show(alert("critical", "all-down"))
+    alert_log.publish(alert("critical", "all-down"))
     alert_log.log.observe(replace(alert_log.status, loadbalancers={}, attention=()))
     (end_line,) = alert_log.lines()
     assert end_line["msg"].endswith(f"; {WWW} was removed from the configuration")
@@ -185,16 +185,18 @@ def test_resolved_line_reports_that_the_name_was_removed() -> None:
 
 def test_held_change_with_a_new_id_is_logged_as_replaced() -> None:
     alert_log = AlertLogHarness()
-    alert_log.show(alert("critical", "held-withdrawal", "c1"))
-    _, end_line = alert_log.show(alert("critical", "held-withdrawal", "c2", "it spread; see why"))
+    alert_log.publish(alert("critical", "held-withdrawal", "c1"))
+    _, end_line = alert_log.publish(
+        alert("critical", "held-withdrawal", "c2", "it spread; see why")
+    )
     assert end_line["msg"] == "alert replaced: held change c1 is now change c2"
 
 
 def test_alert_that_shutdown_clears_is_not_logged_as_resolved() -> None:
     alert_log = AlertLogHarness()
-    alert_log.show(alert("critical", "zone-error"))
+    alert_log.publish(alert("critical", "zone-error"))
     alert_log.log.stop()
-    assert alert_log.show() == []
+    assert alert_log.publish() == []
 
 
 @pytest.mark.parametrize(
@@ -225,20 +227,20 @@ def test_alert_that_another_takes_over_is_logged_as_replaced(
     alert_log = AlertLogHarness(
         loadbalancers={WWW: replace(lb(WWW, ep("http://192.0.2.1:80")), zone=None)}
     )
-    alert_log.show(alert("critical", *old_alert))
-    _, end_line = alert_log.show(alert("critical", *new_alert, "it spread"))
+    alert_log.publish(alert("critical", *old_alert))
+    _, end_line = alert_log.publish(alert("critical", *new_alert, "it spread"))
     assert end_line["msg"] == "alert replaced: " + text.replace("|", ", now reported as: ")
 
 
 def test_recovery_is_not_mistaken_for_a_replacement() -> None:
     alert_log, degraded_alert = AlertLogHarness(), alert("warning", "degraded")
-    alert_log.show(alert("critical", "all-down"))
+    alert_log.publish(alert("critical", "all-down"))
     assert (
-        summaries(alert_log.show(degraded_alert))[-1]
+        summaries(alert_log.publish(degraded_alert))[-1]
         == f"info alert resolved: all endpoints down ({WWW})"
     )
-    alert_log.show(degraded_alert, alert("warning", "family-down"))
-    assert summaries(alert_log.show(degraded_alert)) == [
+    alert_log.publish(degraded_alert, alert("warning", "family-down"))
+    assert summaries(alert_log.publish(degraded_alert)) == [
         f"info alert resolved: address family down ({WWW})"
     ]
 
@@ -262,8 +264,8 @@ def test_alert_that_cannot_be_evaluated_is_closed_not_resolved(
     )
     critical_alert = alert("critical", kind, "192.0.2.1" if kind == "outage" else WWW)
     critical_alert = critical_alert._replace(facts=AlertFacts(names=(WWW,)))
-    alert_log.show(lookup, critical_alert)
-    (closed_line,) = alert_log.show(lookup)
+    alert_log.publish(lookup, critical_alert)
+    (closed_line,) = alert_log.publish(lookup)
     assert closed_line["msg"].startswith("alert closed: ")
     assert closed_line["msg"].endswith(f" ({WWW}); cannot be checked while {obstacle}")
     assert closed_line["fields"]["state"] == "resolved"
@@ -271,8 +273,8 @@ def test_alert_that_cannot_be_evaluated_is_closed_not_resolved(
 
 def test_lower_severity_is_reported_if_the_text_is_unchanged() -> None:
     alert_log = AlertLogHarness()
-    alert_log.show(alert("warning", "unknown"))
-    assert summaries(alert_log.show(alert("info", "unknown"))) == [
+    alert_log.publish(alert("warning", "unknown"))
+    assert summaries(alert_log.publish(alert("info", "unknown"))) == [
         "info alert updated: severity lowered from warning to info; it failed"
     ]
 
@@ -280,13 +282,13 @@ def test_lower_severity_is_reported_if_the_text_is_unchanged() -> None:
 def test_alert_that_ends_with_the_lease_is_logged_as_closed() -> None:
     alert_log, lease = AlertLogHarness(), Lease("here", FencingToken("owner", 1, 0, "n1"))
     zone, agent = alert("critical", "zone-error", "example.org"), alert("warning", "agent-silent")
-    alert_log.show(zone, agent, lease=lease)
-    (closed_line,) = alert_log.show(agent)
+    alert_log.publish(zone, agent, lease=lease)
+    (closed_line,) = alert_log.publish(agent)
     assert closed_line["msg"] == (
         "alert closed: zone error (example.org); "
         "the next leader raises it again if it still applies"
     )
-    (resolved_line,) = alert_log.show(after_s=10)
+    (resolved_line,) = alert_log.publish(after_s=10)
     assert resolved_line["msg"].startswith("alert resolved: ")
 
 
@@ -296,37 +298,37 @@ def test_former_leaders_alert_is_closed_and_its_return_is_not_flapping() -> None
         lambda: alert_log.mono, lambda kind, _: "the leader changed" * (kind == zone.kind)
     )
     for _ in range(4):
-        assert summaries(alert_log.show(zone, after_s=5)) == ["error alert firing: it failed"]
-        (closed_line,) = summaries(alert_log.show())
+        assert summaries(alert_log.publish(zone, after_s=5)) == ["error alert firing: it failed"]
+        (closed_line,) = summaries(alert_log.publish())
         assert closed_line == ("info alert closed: zone error (example.org); the leader changed")
-    alert_log.show(alert("critical", "raft-no-leader"))
-    assert alert_log.show()[0]["msg"].startswith("alert resolved: ")
+    alert_log.publish(alert("critical", "raft-no-leader"))
+    assert alert_log.publish()[0]["msg"].startswith("alert resolved: ")
 
 
 def test_alert_of_a_rejected_change_is_closed_not_resolved() -> None:
     alert_log = AlertLogHarness()
-    alert_log.show(alert("warning", "held-first-contact", "4b3235b0"))
+    alert_log.publish(alert("warning", "held-first-contact", "4b3235b0"))
     operator = replace(
         alert_log.status.operator, dropped={"4b3235b0": Approval("4b3235b0", "kim", 0.0)}
     )
     alert_log.status = replace(alert_log.status, operator=operator)
-    assert summaries(alert_log.show()) == [
+    assert summaries(alert_log.publish()) == [
         "info alert closed: unmanaged record (change 4b3235b0); the change was rejected"
     ]
 
 
 def test_brief_info_alert_is_not_logged_unless_it_escalates() -> None:
     alert_log = AlertLogHarness()
-    assert alert_log.show(alert("info", "unknown")) + alert_log.show(after_s=1) == []
-    assert alert_log.show(alert("info", "unknown"), after_s=INFO_DELAY_S) == []
-    assert summaries(alert_log.show(alert("warning", "unknown"))) == [
+    assert alert_log.publish(alert("info", "unknown")) + alert_log.publish(after_s=1) == []
+    assert alert_log.publish(alert("info", "unknown"), after_s=INFO_DELAY_S) == []
+    assert summaries(alert_log.publish(alert("warning", "unknown"))) == [
         "warning alert firing: it failed"
     ]
 
 
 async def test_delayed_line_is_written_without_a_new_status(autojump_clock: MockClock) -> None:
     alert_log = AlertLogHarness()
-    alert_log.show(alert("info", "paused"))
+    alert_log.publish(alert("info", "paused"))
     alert_log.mono += INFO_DELAY_S
     with trio.move_on_after(5):
         await alert_log.log.run()
@@ -338,7 +340,9 @@ def test_changed_text_is_logged_at_growing_intervals() -> None:
     logged_at = [
         second
         for second in range(1500)
-        if alert_log.show(alert("warning", "zone-error", text=f"failed {second} times"), after_s=1)
+        if alert_log.publish(
+            alert("warning", "zone-error", text=f"failed {second} times"), after_s=1
+        )
     ]
     assert logged_at == [0, 10, 70, 370, 1270]
 
@@ -347,28 +351,28 @@ def test_flapping_alert_stays_firing_until_it_is_stable() -> None:
     alert_log, agent_alert = AlertLogHarness(), alert("warning", "agent-silent")
     lines = []
     for _ in range(500):
-        lines += alert_log.show(agent_alert, after_s=2) + alert_log.show(after_s=2)
+        lines += alert_log.publish(agent_alert, after_s=2) + alert_log.publish(after_s=2)
     assert [line["fields"]["state"] for line in lines] == ["firing", "resolved"] * 2 + ["firing"]
     assert "flapping" in lines[-1]["msg"]
     assert [
-        line["level"] for line in alert_log.show(agent_alert._replace(severity="critical"))
+        line["level"] for line in alert_log.publish(agent_alert._replace(severity="critical"))
     ] == ["error"]
     pause_alert = alert("info", "paused")
-    assert alert_log.show(pause_alert) == []
+    assert alert_log.publish(pause_alert) == []
     resolved_line = f"info alert resolved: agent not reporting ({WWW})"
-    assert resolved_line in summaries(alert_log.show(pause_alert, after_s=STABLE_S))
+    assert resolved_line in summaries(alert_log.publish(pause_alert, after_s=STABLE_PERIOD_S))
 
 
 def test_mass_failure_is_rate_limited_and_delays_no_other_kind_or_severity() -> None:
     alert_log = AlertLogHarness()
     flood = [alert("warning", "zone-error", f"zone{n}") for n in range(100)]
-    lines = alert_log.show(*flood, alert("warning", "zone-error", "more"))
+    lines = alert_log.publish(*flood, alert("warning", "zone-error", "more"))
     assert [line["fields"].get("subject") for line in lines[BURST_LINES:]] == ["more", None]
     assert (lines[-1]["level"], lines[-1]["fields"]["delayed"]) == ("warning", 100 - BURST_LINES)
     flood += [alert("warning", "zone-error", "more")]
     flood += [alert("critical", "zone-error", "late"), alert("warning", "raft-silent", "m2")]
-    assert [line["fields"]["subject"] for line in alert_log.show(*flood)] == ["late", "m2"]
-    later_lines = [alert_log.show(*flood, after_s=1) for _ in range(100 - BURST_LINES)]
+    assert [line["fields"]["subject"] for line in alert_log.publish(*flood)] == ["late", "m2"]
+    later_lines = [alert_log.publish(*flood, after_s=1) for _ in range(100 - BURST_LINES)]
     subjects = [line["fields"].get("subject") for lines in later_lines for line in lines]
     assert [subject for subject in subjects if subject] == [
         f"zone{n}" for n in range(BURST_LINES, 100)
@@ -384,7 +388,7 @@ def test_active_alert_is_not_resolved_when_more_than_100_change_their_order() ->
         listed_alerts = alerts.update(
             ordering, history, {}, Settings(), Now(0, 0, 0), waits_for_agents=False
         )
-        lines += alert_log.show(*listed_alerts, after_s=1)
+        lines += alert_log.publish(*listed_alerts, after_s=1)
     assert lines
     assert [line for line in lines if line["fields"].get("state") == "resolved"] == []
 
@@ -418,12 +422,12 @@ def test_held_change_has_the_fields_of_its_event_also_when_it_resolves() -> None
         "c1", "example.org", RRsetKey(WWW, "A"), old_ips, new_ips, 60, "", "health", "held", 0.0
     )
     alert_log = AlertLogHarness(changes=(held_change,))
-    (firing_line,) = alert_log.show(alert("critical", "held-withdrawal", "c1"))
+    (firing_line,) = alert_log.publish(alert("critical", "held-withdrawal", "c1"))
     subject_fields = {"lb": WWW, "address": "192.0.2.2"}
     event = {"event": "held", "id": "c1", "addresses": "192.0.2.2"}
     assert firing_line["fields"].items() >= (subject_fields | event).items()
     EventLog().append(LogEntry(0.0, "held", "held c1: it failed", {}))
-    (resolved_line,) = alert_log.show()
+    (resolved_line,) = alert_log.publish()
     assert resolved_line["fields"].items() >= subject_fields.items()
 
 
@@ -433,7 +437,7 @@ def test_zone_is_not_mistaken_for_the_load_balancer_at_its_apex() -> None:
         loadbalancers={apex: lb(apex, ep("http://192.0.2.1:80"))},
         zones={apex: ZoneView(apex, None, None, False, 0, None, None)},
     )
-    zone, name = alert_log.show(
+    zone, name = alert_log.publish(
         alert("warning", "not-published", f"{apex} at 192.0.2.53"),
         alert("warning", "drift", f"{apex} A"),
     )

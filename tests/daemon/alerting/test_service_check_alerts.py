@@ -44,7 +44,7 @@ def test_notice_lasts_while_any_agent_only_connects() -> None:
 
 
 async def test_dnslb_check_warns_of_a_plain_tcp_check_on_mysql() -> None:
-    async with endpoints.serving(lambda stream: stream.send_all(MYSQL_GREETING)) as port:
+    async with endpoints.run_endpoint(lambda stream: stream.send_all(MYSQL_GREETING)) as port:
         monitor = Monitor("tcp", "127.0.0.1", port)
         lb = LoadBalancer("db.example.org", (Endpoint(monitor, monitor.host),))
         (notice,) = (await check_endpoints_once([lb])).notices
@@ -52,7 +52,7 @@ async def test_dnslb_check_warns_of_a_plain_tcp_check_on_mysql() -> None:
 
 
 async def test_dnslb_check_does_not_count_a_closed_connection_as_healthy() -> None:
-    async with endpoints.serving(endpoints.hang_up) as port:
+    async with endpoints.run_endpoint(endpoints.hang_up) as port:
         monitor = Monitor("tcp", "127.0.0.1", port, service="redis")
         lb = LoadBalancer("db.example.org", (Endpoint(monitor, monitor.host),))
         summary = await check_endpoints_once([lb])
@@ -61,7 +61,7 @@ async def test_dnslb_check_does_not_count_a_closed_connection_as_healthy() -> No
 
 @pytest.mark.parametrize("is_pooler", [True, False])
 async def test_dnslb_check_warns_of_a_postgres_pooler(is_pooler: bool) -> None:
-    async with endpoints.serving(postgres_server(is_pooler=is_pooler)) as port:
+    async with endpoints.run_endpoint(postgres_server(is_pooler=is_pooler)) as port:
         monitor = Monitor("tcp", "127.0.0.1", port, service="postgres", timeout_s=9)
         lb = LoadBalancer("db.example.org", (Endpoint(monitor, monitor.host),))
         notices = (await check_endpoints_once([lb])).notices

@@ -21,12 +21,12 @@ from dnslb.model.dns.records import ConfirmedRRset, VerificationReport
 from dnslb.model.operator_commands import Command
 from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
 
-WWW, API, ONE, TWO = "www.example.org", "api.example.org", "192.0.2.1", "192.0.2.2"
-TWO_ADDRESS_LB, ONE_ADDRESS_LB = balancer(WWW, ONE, TWO, ttl=300), balancer(WWW, ONE, ttl=300)
-LONG_TTL_LB = balancer(API, ONE, f"tcp://{TWO}:443", ttl=3600)
+WWW, API, IP_1, IP_2 = "www.example.org", "api.example.org", "192.0.2.1", "192.0.2.2"
+TWO_ADDRESS_LB, ONE_ADDRESS_LB = balancer(WWW, IP_1, IP_2, ttl=300), balancer(WWW, IP_1, ttl=300)
+LONG_TTL_LB = balancer(API, IP_1, f"tcp://{IP_2}:443", ttl=3600)
 
 
-class Waiter:
+class DrainWaiter:
     """A controller, and the state of a ``drain --wait`` on it."""
 
     def __init__(self, *lbs: LoadBalancer, unverified: str | None = "it is turned off") -> None:
@@ -52,7 +52,7 @@ class Waiter:
         self.began_wall = old_sim.now.wall
         self.run()
 
-    def drain(self, subject: str = TWO, lb: str | None = None) -> RespondToCommand:
+    def drain(self, subject: str = IP_2, lb: str | None = None) -> RespondToCommand:
         stamp = Stamp.make(0, self.sim.token, self.sim.now.boot)
         self.command = Command(
             "drain", (subject,), "kim", "test", lb, wait=True, id="1", stamp=stamp
@@ -61,31 +61,31 @@ class Waiter:
 
     def send(self) -> RespondToCommand:
         self.sim.feed(CommandReceived(-1, self.command))
-        self.answer = self.sim.answers[-1]
-        return self.answer
+        self.response = self.sim.responses[-1]
+        return self.response
 
     def state(self) -> float | str | None:
         """Return why the wait fails, or else its remaining seconds if they are known."""
         status = self.sim.status
-        wait_args = (status, self.command, with_wait_names(status, self.command, self.answer))
+        wait_args = (status, self.command, with_wait_names(status, self.command, self.response))
         done_wall = waiting.effective_wall(*wait_args, self.began_wall)
         return waiting.why_blocked(*wait_args) or (done_wall and done_wall - self.sim.now.wall)
 
 
 @pytest.mark.parametrize("lbs", [[ONE_ADDRESS_LB], []], ids=["address removed", "name removed"])
-@pytest.mark.parametrize(("subject", "lb"), [(TWO, None), (f"{TWO}:80", None), (TWO, WWW)])
+@pytest.mark.parametrize(("subject", "lb"), [(IP_2, None), (f"{IP_2}:80", None), (IP_2, WWW)])
 def test_wait_continues_when_the_address_is_no_longer_configured(
     lbs: list[LoadBalancer], subject: str, lb: str | None
 ) -> None:
-    waiter = Waiter(TWO_ADDRESS_LB)
+    waiter = DrainWaiter(TWO_ADDRESS_LB)
     waiter.drain(subject, lb)
     waiter.reload(*lbs)
     assert waiter.state() == 299
 
 
-@pytest.mark.parametrize("subject", [TWO, f"{TWO}:80"])
+@pytest.mark.parametrize("subject", [IP_2, f"{IP_2}:80"])
 def test_retry_under_a_new_leader_still_waits_for_the_removed_address(subject: str) -> None:
-    waiter = Waiter(TWO_ADDRESS_LB)
+    waiter = DrainWaiter(TWO_ADDRESS_LB)
     waiter.drain(subject)
     waiter.reload(ONE_ADDRESS_LB)
     waiter.restart()
@@ -95,7 +95,7 @@ def test_retry_under_a_new_leader_still_waits_for_the_removed_address(subject: s
 
 
 def test_retry_that_finds_no_address_fails() -> None:
-    waiter = Waiter(balancer(WWW, ONE, replace(endpoint(f"tcp://{TWO}:80"), site="fra")))
+    waiter = DrainWaiter(balancer(WWW, IP_1, replace(endpoint(f"tcp://{IP_2}:80"), site="fra")))
     waiter.drain("site:fra")
     waiter.reload(ONE_ADDRESS_LB)
     waiter.send()
@@ -104,8 +104,8 @@ def test_retry_that_finds_no_address_fails() -> None:
 
 @pytest.mark.parametrize("restarts", [False, True])
 def test_wait_includes_a_name_that_dropped_the_address_before_the_drain(restarts: bool) -> None:
-    waiter = Waiter(TWO_ADDRESS_LB, LONG_TTL_LB)
-    waiter.reload(TWO_ADDRESS_LB, balancer(API, ONE, ttl=3600))
+    waiter = DrainWaiter(TWO_ADDRESS_LB, LONG_TTL_LB)
+    waiter.reload(TWO_ADDRESS_LB, balancer(API, IP_1, ttl=3600))
     if restarts:
         waiter.restart()
     waiter.drain()
@@ -113,8 +113,8 @@ def test_wait_includes_a_name_that_dropped_the_address_before_the_drain(restarts
 
 
 def test_unrelated_name_with_a_long_ttl_does_not_delay_the_wait_after_a_restart() -> None:
-    waiter = Waiter(TWO_ADDRESS_LB, LONG_TTL_LB)
-    waiter.reload(TWO_ADDRESS_LB, balancer(API, ONE, ttl=3600))
+    waiter = DrainWaiter(TWO_ADDRESS_LB, LONG_TTL_LB)
+    waiter.reload(TWO_ADDRESS_LB, balancer(API, IP_1, ttl=3600))
     waiter.run(5000)
     waiter.restart()
     waiter.drain()
@@ -122,7 +122,7 @@ def test_unrelated_name_with_a_long_ttl_does_not_delay_the_wait_after_a_restart(
 
 
 def test_ttl_under_a_new_leader_runs_from_when_a_lagging_name_server_catches_up() -> None:
-    waiter = Waiter(TWO_ADDRESS_LB, unverified=None)
+    waiter = DrainWaiter(TWO_ADDRESS_LB, unverified=None)
     waiter.drain()
     waiter.restart()
     waiter.run(100)
@@ -136,14 +136,14 @@ def test_ttl_under_a_new_leader_runs_from_when_a_lagging_name_server_catches_up(
 
 
 def test_released_name_fails_the_wait_until_its_records_are_deleted() -> None:
-    waiter = Waiter(TWO_ADDRESS_LB, LONG_TTL_LB)
+    waiter = DrainWaiter(TWO_ADDRESS_LB, LONG_TTL_LB)
     waiter.reload(TWO_ADDRESS_LB)
     waiter.drain()
     assert waiter.state() == (
-        f"{TWO} is still in DNS for {API}, which is no longer configured or declared; restore "
+        f"{IP_2} is still in DNS for {API}, which is no longer configured or declared; restore "
         f"that name, or run dnslbctl release {API} --delete"
     )
-    assert waiter.drain(f"{TWO}:80").ok
+    assert waiter.drain(f"{IP_2}:80").ok
     assert waiter.state() == 300
     assert waiter.sim.command("release", API, delete=True).ok
     waiter.drain()
@@ -151,69 +151,69 @@ def test_released_name_fails_the_wait_until_its_records_are_deleted() -> None:
 
 
 def test_refusal_for_an_address_that_only_a_released_name_has_names_that_record() -> None:
-    waiter = Waiter(ONE_ADDRESS_LB, LONG_TTL_LB)
+    waiter = DrainWaiter(ONE_ADDRESS_LB, LONG_TTL_LB)
     waiter.reload(ONE_ADDRESS_LB)
     assert f"it is still in DNS for {API}, which is no longer" in waiter.drain().sentence
 
 
 def test_frozen_name_fails_the_wait() -> None:
-    waiter = Waiter(TWO_ADDRESS_LB, LONG_TTL_LB)
+    waiter = DrainWaiter(TWO_ADDRESS_LB, LONG_TTL_LB)
     waiter.reload(TWO_ADDRESS_LB, replace(LONG_TTL_LB, endpoints=(), fault="invalid endpoint"))
     waiter.drain()
     assert waiter.state() == (
-        f"{TWO} stays in DNS for {API}: the load balancer is frozen (invalid endpoint); fix that, "
+        f"{IP_2} stays in DNS for {API}: the load balancer is frozen (invalid endpoint); fix that, "
         "then run dnslbctl reload"
     )
 
 
 def test_paused_name_that_no_longer_lists_the_address_fails_the_wait() -> None:
-    waiter = Waiter(TWO_ADDRESS_LB, LONG_TTL_LB)
+    waiter = DrainWaiter(TWO_ADDRESS_LB, LONG_TTL_LB)
     waiter.sim.command("pause", API)
-    waiter.reload(TWO_ADDRESS_LB, balancer(API, ONE))
+    waiter.reload(TWO_ADDRESS_LB, balancer(API, IP_1))
     waiter.drain()
     assert str(waiter.state()).endswith(f"to resume, run dnslbctl resume {API}")
 
 
 def test_last_address_of_a_later_name_fails_the_wait() -> None:
-    waiter = Waiter(TWO_ADDRESS_LB)
+    waiter = DrainWaiter(TWO_ADDRESS_LB)
     waiter.drain()
-    waiter.reload(TWO_ADDRESS_LB, balancer(API, TWO))
+    waiter.reload(TWO_ADDRESS_LB, balancer(API, IP_2))
     waiter.run(10)
-    assert str(waiter.state()).startswith(f"{TWO} stays in DNS for {API}: ")
+    assert str(waiter.state()).startswith(f"{IP_2} stays in DNS for {API}: ")
     assert str(waiter.state()).endswith("repair or add another endpoint, then repeat the command")
 
 
 def test_site_drain_fails_the_wait_where_the_address_has_no_site() -> None:
-    waiter = Waiter(
-        balancer(WWW, ONE, replace(endpoint(f"tcp://{TWO}:80"), site="fra")), LONG_TTL_LB
+    waiter = DrainWaiter(
+        balancer(WWW, IP_1, replace(endpoint(f"tcp://{IP_2}:80"), site="fra")), LONG_TTL_LB
     )
     waiter.drain("site:fra")
     assert waiter.state() == (
-        f"{TWO} stays in DNS for {API}: it is not part of the site there; drain {TWO} itself"
+        f"{IP_2} stays in DNS for {API}: it is not part of the site there; drain {IP_2} itself"
     )
 
 
 def test_force_up_during_the_wait_fails_it() -> None:
-    waiter = Waiter(TWO_ADDRESS_LB)
+    waiter = DrainWaiter(TWO_ADDRESS_LB)
     waiter.drain()
-    waiter.sim.command("force-up", TWO, by="eve")
+    waiter.sim.command("force-up", IP_2, by="eve")
     assert 'forced up by eve (reason "test"); clear that' in str(waiter.state())
 
 
-@pytest.mark.parametrize(("subject", "lb"), [(f"{TWO}:80", None), (TWO, WWW)])
+@pytest.mark.parametrize(("subject", "lb"), [(f"{IP_2}:80", None), (IP_2, WWW)])
 def test_names_that_the_command_does_not_select_are_only_listed(
     subject: str, lb: str | None
 ) -> None:
-    waiter = Waiter(TWO_ADDRESS_LB, LONG_TTL_LB)
+    waiter = DrainWaiter(TWO_ADDRESS_LB, LONG_TTL_LB)
     waiter.drain(subject, lb)
     assert waiter.state() == 300
-    lines = waiting.describe_propagation(waiter.sim.status, waiter.command, waiter.answer)
-    assert lines[0] == f"{TWO} is still in DNS for {API}, which this command does not cover"
+    lines = waiting.describe_propagation(waiter.sim.status, waiter.command, waiter.response)
+    assert lines[0] == f"{IP_2} is still in DNS for {API}, which this command does not cover"
 
 
-@pytest.mark.parametrize("remaining", [[ONE], []], ids=["edited", "deleted"])
+@pytest.mark.parametrize("remaining", [[IP_1], []], ids=["edited", "deleted"])
 def test_wait_counts_the_ttl_of_an_address_that_was_removed_by_hand(remaining: list[str]) -> None:
-    waiter = Waiter(TWO_ADDRESS_LB)
+    waiter = DrainWaiter(TWO_ADDRESS_LB)
     waiter.sim.command("pause")
     waiter.sim.publish(WWW, *remaining, ttl=60)
     waiter.sim.command("sync")
@@ -225,29 +225,29 @@ def test_wait_counts_the_ttl_of_an_address_that_was_removed_by_hand(remaining: l
 @pytest.mark.parametrize("ttl", [3600, 60])
 def test_new_leader_waits_for_an_address_whose_rrset_was_deleted(ttl: int) -> None:
     ipv6 = "2001:db8::2"
-    www = balancer(WWW, ONE, ipv6)
-    waiter = Waiter(www, balancer(API, ONE, ipv6, ttl=3600))
-    waiter.reload(www, balancer(API, ONE, ttl=ttl))
+    www = balancer(WWW, IP_1, ipv6)
+    waiter = DrainWaiter(www, balancer(API, IP_1, ipv6, ttl=3600))
+    waiter.reload(www, balancer(API, IP_1, ttl=ttl))
     waiter.restart()
     waiter.drain(ipv6)
     assert waiter.state() == pytest.approx(3599, abs=1)
 
 
 def test_name_that_gets_the_address_after_its_absence_fails_the_wait() -> None:
-    waiter = Waiter(TWO_ADDRESS_LB)
+    waiter = DrainWaiter(TWO_ADDRESS_LB)
     waiter.drain()
     waiter.reload(ONE_ADDRESS_LB)
     waiter.reload(ONE_ADDRESS_LB, LONG_TTL_LB)
     waiter.run(10)
     assert waiter.state() == (
-        f"the drain of {TWO} in {API} was cleared by another command, or never covered that name; "
+        f"the drain of {IP_2} in {API} was cleared by another command, or never covered that name; "
         "see dnslbctl overrides"
     )
 
 
-def deleted_api() -> Waiter:
+def waiter_after_deletion() -> DrainWaiter:
     """Return a waiter that has just deleted a released name with a TTL of an hour."""
-    waiter = Waiter(TWO_ADDRESS_LB, LONG_TTL_LB)
+    waiter = DrainWaiter(TWO_ADDRESS_LB, LONG_TTL_LB)
     waiter.reload(TWO_ADDRESS_LB)
     assert waiter.sim.command("release", API, delete=True).ok
     waiter.run(10)
@@ -255,7 +255,7 @@ def deleted_api() -> Waiter:
     return waiter
 
 
-def assert_outlasts(waiter: Waiter, left_s: float) -> None:
+def assert_outlasts(waiter: DrainWaiter, left_s: float) -> None:
     """Assert that the wait outlasts ``left_s``, by at most the allowance for late name servers."""
     state = waiter.state()
     assert isinstance(state, float)
@@ -263,28 +263,28 @@ def assert_outlasts(waiter: Waiter, left_s: float) -> None:
 
 
 def test_new_leaders_wait_for_the_ttl_of_a_deleted_name() -> None:
-    waiter = deleted_api()
+    waiter = waiter_after_deletion()
     waiter.restart()
     waiter.drain()
     assert_outlasts(waiter, 3589)
     waiter.restart()
     assert_outlasts(waiter, 3588)
     assert {key.name for key in waiter.sim.state.checkpoint.owned} == {WWW}
-    waiter.drain(TWO, WWW)
+    waiter.drain(IP_2, WWW)
     assert waiter.state() == 299, "the deleted name is not selected"
 
 
 def test_ttl_of_a_deleted_name_counts_when_it_is_configured_again_with_a_shorter_one() -> None:
-    waiter = deleted_api()
-    waiter.reload(TWO_ADDRESS_LB, balancer(API, ONE, TWO, ttl=60))
+    waiter = waiter_after_deletion()
+    waiter.reload(TWO_ADDRESS_LB, balancer(API, IP_1, IP_2, ttl=60))
     waiter.run(10)
     waiter.restart()
-    waiter.drain(TWO, API)
+    waiter.drain(IP_2, API)
     assert_outlasts(waiter, 3578)
 
 
 def test_lowered_ttl_of_a_deleted_name_counts_under_a_new_leader() -> None:
-    waiter = Waiter(TWO_ADDRESS_LB, LONG_TTL_LB)
+    waiter = DrainWaiter(TWO_ADDRESS_LB, LONG_TTL_LB)
     waiter.reload(TWO_ADDRESS_LB, replace(LONG_TTL_LB, policy=replace(LONG_TTL_LB.policy, ttl=60)))
     waiter.reload(TWO_ADDRESS_LB)
     waiter.sim.command("release", API, delete=True)
@@ -296,8 +296,8 @@ def test_lowered_ttl_of_a_deleted_name_counts_under_a_new_leader() -> None:
 
 @pytest.mark.parametrize("delete", [False, True])
 def test_deleted_name_is_remembered_when_the_name_that_stores_it_is_released(delete: bool) -> None:
-    waiter = deleted_api()
-    other_lb = balancer("other.example.org", ONE, TWO)
+    waiter = waiter_after_deletion()
+    other_lb = balancer("other.example.org", IP_1, IP_2)
     waiter.reload(other_lb)
     waiter.run(10)
     assert waiter.sim.command("release", WWW, delete=delete).ok
@@ -308,7 +308,7 @@ def test_deleted_name_is_remembered_when_the_name_that_stores_it_is_released(del
 
 
 def test_deleted_name_is_forgotten_after_its_ttl() -> None:
-    waiter = deleted_api()
+    waiter = waiter_after_deletion()
     waiter.run(5000)
     waiter.restart()
     waiter.drain()

@@ -14,14 +14,14 @@ from dnslb.net.watchable import Watchable
 from tests.doubles.operations import ep, lb, make_status
 
 DRAIN = Command("drain", ("192.0.2.1",), "kim", "new disk")
-CHECKING = "the first checks are under way"
+STARTUP_MESSAGE = "the first checks are under way"
 
 
 async def test_drain_waits_for_first_health_checks(
     autojump_clock: MockClock,
 ) -> None:
     www = lb("www.example.org", ep("tcp://192.0.2.1:80"))
-    status = Watchable(make_status(www, gate=CHECKING))
+    status = Watchable(make_status(www, gate=STARTUP_MESSAGE))
     events: list[Event] = []
 
     def put_event(event: Event) -> None:
@@ -39,7 +39,7 @@ async def test_drain_waits_for_first_health_checks(
         assert not events
         status.set(make_status(www))
     assert len(events) == 1
-    status.set(make_status(www, gate=CHECKING))
+    status.set(make_status(www, gate=STARTUP_MESSAGE))
     start_time = trio.current_time()
     assert (await operations.perform(DRAIN, 30.0)).ok
     assert trio.current_time() - start_time == CHECK_S_MAX, "agents may be silent for long"

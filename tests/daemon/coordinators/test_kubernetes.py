@@ -17,7 +17,7 @@ from tests.config.loading import Loader
 from tests.election.kubernetes.elector_harness import AlertRecorder, FakeWorkers
 from tests.election.kubernetes.lease_steps import foreign_lease
 
-K8S = ["-election=k8s", "-instance-id=dnslb-0", "-k8s-lock-namespace=dns", "-owner-id=ours"]
+K8S_FLAGS = ["-election=k8s", "-instance-id=dnslb-0", "-k8s-lock-namespace=dns", "-owner-id=ours"]
 DRAIN = Command("drain", ("192.0.2.1",), "root", reason="x")
 
 
@@ -38,7 +38,7 @@ def coordinator_of(loader: Loader, alerts: AlertRecorder, *flags: str) -> Kubern
         voters=lambda voters: None,
         agreed=lambda digest: None,
     )
-    config = loader.load(argv=[*K8S, *flags])
+    config = loader.load(argv=[*K8S_FLAGS, *flags])
     return KubernetesCoordinator(config, FakeClock(), Counters(), services)
 
 

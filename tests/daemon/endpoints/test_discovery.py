@@ -23,7 +23,7 @@ from tests.decide.controller_sim import ControllerSim, endpoint, settings
 
 A, B, C, D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::4"
 NAME = "lb.provider.example"
-SRV = "srv://_http._tcp.web.example"
+SRV_URL = "srv://_http._tcp.web.example"
 
 
 class Records:
@@ -32,14 +32,14 @@ class Records:
     def __init__(self) -> None:
         self.addresses: dict[str, tuple[str, ...] | str] = {}
         self.services: tuple[SrvRecord, ...] = ()
-        self.failed = ""
+        self.failure = ""
 
     async def find_addresses(self, name: str) -> LookupResult[str]:
         await trio.lowlevel.checkpoint()
         addresses = self.addresses.get(name.removesuffix("."), ())
         if isinstance(addresses, str):
             raise LookupFailed(addresses)
-        return LookupResult(addresses, 60.0, self.failed)
+        return LookupResult(addresses, 60.0, self.failure)
 
     async def find_services(self, name: str) -> LookupResult[SrvRecord]:
         await trio.lowlevel.checkpoint()
@@ -52,21 +52,25 @@ class DiscoveryHarness:
     def __init__(self, *places: str, name: str = "www.example") -> None:
         self.records = Records()
         self.alerts = ActiveAlerts(lambda: 0.0, lambda: None)
-        self.dead: set[str] = set()
+        self.down_addresses: set[str] = set()
         self.discovery = Discovery(
-            Clock(), self.alerts, self._use, lambda: self.records, lambda name: self.dead
+            Clock(),
+            self.alerts,
+            self._apply_result,
+            lambda: self.records,
+            lambda name: self.down_addresses,
         )
         pattern = endpoint(f"tcp://{ANY_ADDRESS}:80")
         sources = tuple(EndpointSource(place, (pattern,)) for place in places)
         self.discovery.configure(Settings((LoadBalancer(name, (), sources=sources),)))
         self.results: list[DiscoveredTargets] = []
 
-    def _use(self, discovered: DiscoveredTargets) -> None:
+    def _apply_result(self, discovered: DiscoveredTargets) -> None:
         self.results.append(discovered)
-        self.discovery.use_stored({**self.discovery.stored, **discovered})
+        self.discovery.use_stored({**self.discovery.targets, **discovered})
 
     def hosts(self, place: str = NAME) -> set[str]:
-        return {target.host for target in self.discovery.stored.get(place, ())}
+        return {target.host for target in self.discovery.targets.get(place, ())}
 
     @property
     def alert_text(self) -> str:
@@ -77,7 +81,7 @@ class DiscoveryHarness:
 
 @pytest.fixture
 async def discoverer(nursery: trio.Nursery) -> DiscoveryHarness:
-    harness = DiscoveryHarness(NAME, SRV)
+    harness = DiscoveryHarness(NAME, SRV_URL)
     nursery.start_soon(harness.discovery.run)
     return harness
 
@@ -115,7 +119,7 @@ async def test_withdrawn_address_is_not_forgotten_if_our_wildcard_may_answer_for
 ) -> None:
     discoverer = DiscoveryHarness(NAME, name="*.provider.example")
     discoverer.discovery.use_stored({NAME: (Target(A, name=NAME), Target(B, name=NAME))})
-    discoverer.dead = {B}
+    discoverer.down_addresses = {B}
     discoverer.records.addresses = {
         NAME: (A,),
         "dnslb-wildcard-test.provider.example": (A,),
@@ -138,11 +142,11 @@ async def test_address_missing_from_dns_is_dropped_sooner_if_unhealthy(
     discoverer.discovery.set_leading(True)
     await trio.sleep(2)
     discoverer.records.addresses[NAME], discoverer.records.services = (B,), (two,)
-    discoverer.dead = {A, C}
+    discoverer.down_addresses = {A, C}
     await trio.sleep(121)
-    assert (discoverer.hosts(), discoverer.hosts(SRV)) == ({A, B}, {C, D})
+    assert (discoverer.hosts(), discoverer.hosts(SRV_URL)) == ({A, B}, {C, D})
     await trio.sleep(60)
-    assert (discoverer.hosts(), discoverer.hosts(SRV)) == ({B}, {D})
+    assert (discoverer.hosts(), discoverer.hosts(SRV_URL)) == ({B}, {D})
 
 
 @pytest.mark.parametrize("response", ["cannot be looked up", ()])
@@ -173,7 +177,7 @@ async def test_failed_lookup_of_one_address_family_keeps_its_endpoints(
     discoverer.records.addresses[NAME] = (A, D)
     discoverer.discovery.set_leading(True)
     await trio.sleep(2)
-    discoverer.records.addresses[NAME], discoverer.records.failed = (A,), "AAAA"
+    discoverer.records.addresses[NAME], discoverer.records.failure = (A,), "AAAA"
     await trio.sleep(1000)
     assert discoverer.hosts() == {A, D}
 
@@ -198,14 +202,14 @@ async def test_services_have_ports_and_priorities_of_their_own(
     discoverer.records.addresses |= {"web1.example": (A, B), "web2.example": (C,)}
     discoverer.discovery.set_leading(True)
     await trio.sleep(2)
-    assert discoverer.discovery.stored[SRV] == (
+    assert discoverer.discovery.targets[SRV_URL] == (
         Target(A, 8081, name="web1.example", priority=1),
         Target(B, 8081, name="web1.example", priority=1),
         Target(C, 82, name="web2.example", priority=1000),
     )
 
 
-async def look(file: TargetFile, count: int) -> list[str]:
+async def run_lookups(file: TargetFile, count: int) -> list[str]:
     for _ in range(count):
         targets = await file.targets()
     return [target.host for _, target in targets or ()]
@@ -215,14 +219,14 @@ async def test_target_file_is_applied_once_it_stops_changing(tmp_path: Path) -> 
     path = tmp_path / "web.json"
     file = TargetFile(str(path), read_endpoints)
     path.write_text('[{"targets": ["192.0.2.1:80"]}]')
-    assert not await look(file, 1)
-    assert await look(file, 1) == [A]
+    assert not await run_lookups(file, 1)
+    assert await run_lookups(file, 1) == [A]
     path.write_text('[{"targets": ["192.0.2.2:80"]}]\n')
-    assert await look(file, 1) == [A]
-    assert await look(file, 1) == [B]
+    assert await run_lookups(file, 1) == [A]
+    assert await run_lookups(file, 1) == [B]
     path.write_text("[{")
     with pytest.raises(InvalidValue, match="invalid JSON"):
-        await look(file, 2)
+        await run_lookups(file, 2)
 
 
 @pytest.mark.parametrize(
@@ -240,10 +244,10 @@ async def test_invalid_target_file_is_rejected_with_reason(
     if content is not None:
         path.write_bytes(content)
     with pytest.raises(InvalidValue, match=reason):
-        await look(TargetFile(str(path), read_endpoints), 2)
+        await run_lookups(TargetFile(str(path), read_endpoints), 2)
 
 
-async def until(condition: Callable[[], bool]) -> None:
+async def wait_until(condition: Callable[[], bool]) -> None:
     """Poll without a deadline: simulated time jumps ahead while a thread reads the file."""
     while not condition():  # noqa: ASYNC110 - there is no event to wait for
         await trio.sleep(1)
@@ -262,12 +266,12 @@ async def test_warnings_of_a_file_raise_an_alert_until_it_is_corrected(
         (group, "info", "using 'new-york'"),
     ):
         path.write_text(text)
-        await until(lambda text=expected: text in discoverer.alert_text)
+        await wait_until(lambda text=expected: text in discoverer.alert_text)
         alerts = discoverer.alerts.merge_into(ControllerSim(settings()).start().status).attention
         assert [alert.severity for alert in alerts if alert.kind == "endpoints-from"] == [severity]
         assert discoverer.hosts(str(path)) == {A}
     path.write_text(f"- targets: ['{B}:80']")
-    await until(lambda: discoverer.hosts(str(path)) == {B})
+    await wait_until(lambda: discoverer.hosts(str(path)) == {B})
     assert not discoverer.alert_text
 
 
@@ -286,9 +290,9 @@ async def test_too_many_addresses_change_nothing(
     )
     discoverer.discovery.set_leading(True)
     await trio.sleep(2)
-    assert len(discoverer.discovery.stored[SRV]) == 1000
+    assert len(discoverer.discovery.targets[SRV_URL]) == 1000
     assert not discoverer.alert_text
     discoverer.records.addresses["web2.example"] = (*addresses, B)
     await trio.sleep(61)
     assert "1001 endpoints" in discoverer.alert_text
-    assert discoverer.hosts(SRV) == set(addresses)
+    assert discoverer.hosts(SRV_URL) == set(addresses)

@@ -16,7 +16,7 @@ from dnslb.daemon.endpoints.monitor_list_writer import (
     SEND_S_MAX,
     MonitorListWorker,
 )
-from dnslb.daemon.publish.zone_worker import MARGIN_S, WriteGate
+from dnslb.daemon.publish.zone_worker import LEASE_MARGIN_S, WriteGate
 from dnslb.decide.events_and_actions import PublishMonitorList
 from dnslb.errors import SourceError
 from dnslb.model.balancers.monitor_list import MonitorList
@@ -26,13 +26,13 @@ from tests.daemon.sample_data import lease
 from tests.doubles.monitor_list import MemoryListStore
 
 
-def listing(*urls: str) -> MonitorList:
+def monitor_list(*urls: str) -> MonitorList:
     return MonitorList(tuple(map(Monitor.from_url, urls)), tuple(range(len(urls))))
 
 
-OUR_LIST = listing("http://192.0.2.1:80")
-NEWER_LIST = listing("http://192.0.2.1:80", "tcp://192.0.2.2:80")
-FOREIGN_LIST = listing("tcp://203.0.113.9:22")
+OUR_LIST = monitor_list("http://192.0.2.1:80")
+NEWER_LIST = monitor_list("http://192.0.2.1:80", "tcp://192.0.2.2:80")
+FOREIGN_LIST = monitor_list("tcp://203.0.113.9:22")
 
 
 @dataclass
@@ -43,12 +43,12 @@ class ListWriterHarness:
     alerts: ActiveAlerts
     worker: MonitorListWorker
 
-    def keep(self, monitors: MonitorList = OUR_LIST, term: int | None = 0) -> None:
+    def submit_list(self, monitors: MonitorList = OUR_LIST, term: int | None = 0) -> None:
         token = None if term is None else lease(term).token
         self.worker.publish_nowait(PublishMonitorList(monitors, token))
 
     @property
-    def rows(self) -> dict[str, str]:
+    def alert_texts(self) -> dict[str, str]:
         return {kind: alert.sentence for (kind, _), alert in self.alerts._alerts.items()}
 
 
@@ -69,7 +69,7 @@ async def test_lease_holder_writes_missing_monitor_list(autojump_clock: MockCloc
     async with list_writer() as harness:
         await trio.sleep(60)
         assert harness.store.sent_lists == []
-        harness.keep()
+        harness.submit_list()
         await trio.sleep(1)
         assert harness.store.sent_lists == [OUR_LIST]
 
@@ -77,14 +77,14 @@ async def test_lease_holder_writes_missing_monitor_list(autojump_clock: MockCloc
 async def test_up_to_date_list_is_not_rewritten(autojump_clock: MockClock) -> None:
     async with list_writer() as harness:
         harness.store.stored_list.set(OUR_LIST)
-        harness.keep()
+        harness.submit_list()
         await trio.sleep(3600)
         assert harness.store.prepare_count == 0
 
 
 async def test_overwritten_or_deleted_list_is_restored(autojump_clock: MockClock) -> None:
     async with list_writer() as harness:
-        harness.keep()
+        harness.submit_list()
         await trio.sleep(1)
         for stored_list in (FOREIGN_LIST, None):
             harness.store.stored_list.set(stored_list)
@@ -94,9 +94,9 @@ async def test_overwritten_or_deleted_list_is_restored(autojump_clock: MockClock
 
 async def test_a_reload_changes_the_list_at_once(autojump_clock: MockClock) -> None:
     async with list_writer() as harness:
-        harness.keep()
+        harness.submit_list()
         await trio.sleep(5)
-        harness.keep(NEWER_LIST)
+        harness.submit_list(NEWER_LIST)
         await trio.sleep(0.1)
         assert harness.store.sent_lists == [OUR_LIST, NEWER_LIST]
 
@@ -106,15 +106,15 @@ async def test_nothing_is_written_without_the_lease_or_by_another_term(
 ) -> None:
     async with list_writer() as harness:
         harness.gate.set_lease(None)
-        harness.keep()
+        harness.submit_list()
         await trio.sleep(60)
         harness.gate.set_lease(lease(term=2))
         await trio.sleep(60)
         assert harness.store.sent_lists == []
-        harness.keep(term=2)
+        harness.submit_list(term=2)
         await trio.sleep(1)
         assert harness.store.sent_lists == [OUR_LIST]
-        harness.keep(term=None)
+        harness.submit_list(term=None)
         harness.store.stored_list.set(None)
         await trio.sleep(3600)
         assert harness.store.sent_lists == [OUR_LIST]
@@ -122,7 +122,7 @@ async def test_nothing_is_written_without_the_lease_or_by_another_term(
 
 async def test_a_dry_run_writes_nothing(autojump_clock: MockClock) -> None:
     async with list_writer(closed="dry run: nothing is written") as harness:
-        harness.keep()
+        harness.submit_list()
         await trio.sleep(60)
         assert harness.store.sent_lists == []
 
@@ -131,9 +131,9 @@ async def test_a_lease_that_ended_while_it_was_prepared_sends_nothing(
     autojump_clock: MockClock,
 ) -> None:
     async with list_writer() as harness:
-        harness.store.prepare_s = 5.0
+        harness.store.prepare_delay_s = 5.0
         harness.gate.set_lease(lease(until_boot=harness.clock.now().boot + 5.0))
-        harness.keep()
+        harness.submit_list()
         await trio.sleep(60)
         assert harness.store.prepare_count == 1
         assert harness.store.started_count == 0
@@ -143,10 +143,10 @@ async def test_a_write_ends_with_the_lease(autojump_clock: MockClock) -> None:
     async with list_writer() as harness:
         harness.store.send_s = 3.0
         harness.gate.set_lease(lease(until_boot=harness.clock.now().boot + 2.0))
-        harness.keep()
+        harness.submit_list()
         await trio.sleep(1)
         assert harness.gate.in_flight_count == 1
-        await trio.sleep(1 - MARGIN_S)
+        await trio.sleep(1 - LEASE_MARGIN_S)
         assert harness.gate.in_flight_count == 0
         assert harness.store.sent_lists == []
 
@@ -154,49 +154,49 @@ async def test_a_write_ends_with_the_lease(autojump_clock: MockClock) -> None:
 async def test_a_write_that_hangs_is_given_up_and_tried_again(autojump_clock: MockClock) -> None:
     async with list_writer() as harness:
         harness.store.send_s = 10_000
-        harness.keep()
+        harness.submit_list()
         await trio.sleep(SEND_S_MAX + 0.1)
-        assert "interrupted" in harness.rows[FAILED_KIND]
+        assert "interrupted" in harness.alert_texts[FAILED_KIND]
         harness.store.send_s = 0.0
         await trio.sleep(60)
         assert harness.store.sent_lists == [OUR_LIST]
-        assert harness.rows == {}
+        assert harness.alert_texts == {}
 
 
 async def test_write_failures_raise_alert_and_back_off(autojump_clock: MockClock) -> None:
     async with list_writer() as harness:
         harness.store.prepare_errors.extend(SourceError("etcd is away") for _ in range(20))
-        harness.keep()
+        harness.submit_list()
         await trio.sleep(10)
-        assert "agents keep their current list: etcd is away" in harness.rows[FAILED_KIND]
+        assert "agents keep their current list: etcd is away" in harness.alert_texts[FAILED_KIND]
         assert harness.store.prepare_count < 8
         harness.store.prepare_errors.clear()
         harness.store.stored_list.set(OUR_LIST)
         await trio.sleep(60)
-        assert harness.rows == {}
+        assert harness.alert_texts == {}
         assert harness.store.sent_lists == []
 
 
 async def test_competing_writer_causes_backoff_and_alert(autojump_clock: MockClock) -> None:
     async with list_writer() as harness:
-        harness.keep()
+        harness.submit_list()
         for _ in range(1200):
             await trio.sleep(0.5)
             harness.store.stored_list.set(FOREIGN_LIST)
         assert len(harness.store.sent_lists) < 12
-        assert "another program keeps overwriting" in harness.rows[CONTESTED_KIND]
+        assert "another program keeps overwriting" in harness.alert_texts[CONTESTED_KIND]
         await trio.sleep(1200)
-        assert harness.rows == {}
+        assert harness.alert_texts == {}
         assert harness.store.stored_list.value == OUR_LIST
 
 
 async def test_alerts_resolve_when_lease_is_lost(autojump_clock: MockClock) -> None:
     async with list_writer() as harness:
         harness.store.prepare_errors.extend(SourceError("etcd is away") for _ in range(20))
-        harness.keep()
+        harness.submit_list()
         await trio.sleep(2)
-        assert FAILED_KIND in harness.rows
+        assert FAILED_KIND in harness.alert_texts
         harness.gate.set_lease(None)
-        harness.keep(term=None)
+        harness.submit_list(term=None)
         await trio.sleep(1)
-        assert harness.rows == {}
+        assert harness.alert_texts == {}

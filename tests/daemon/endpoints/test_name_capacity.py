@@ -11,7 +11,7 @@ import pytest
 
 from dnslb.agent.upstream import RESPONSE_BYTES_MAX
 from dnslb.config.tables.loadbalancers import ENDPOINTS_MAX
-from dnslb.daemon.endpoints.name_capacity import ETCD_ENDPOINTS_MAX, LIST_BYTES_MAX, Capacity
+from dnslb.daemon.endpoints.name_capacity import ETCD_ENDPOINTS_MAX, LIST_BYTES_MAX, NameCapacity
 from dnslb.election.kubernetes import configmap_codec
 from dnslb.election.raft.consensus.messages import PEER_PAYLOAD_BYTES_MAX
 from dnslb.election.raft.network import peer_messages
@@ -47,11 +47,11 @@ from tests.doubles.name_tables import (
 TABLE = name_table(check="https:443/healthz")
 SETTINGS = settings(name_tables=(TABLE,))
 WEB = f"web.{DOMAIN}"
-LETTERS = string.ascii_lowercase + string.digits
+ALPHANUMERICS = string.ascii_lowercase + string.digits
 PATH_CHARACTERS = string.ascii_letters + string.digits + "-._~!$&'()*+,;=:@/"
 
 
-def text(rng, length, characters=LETTERS):
+def text(rng, length, characters=ALPHANUMERICS):
     return "".join(rng.choices(characters, k=length))
 
 
@@ -59,7 +59,7 @@ def addresses(count, first=0):
     return [str(ipaddress.IPv4Address("10.0.0.0") + first + i) for i in range(count)]
 
 
-def ordinary(rng):
+def typical_name(rng):
     team = text(rng, 10)
     return f"{text(rng, 16)}.{DOMAIN}", tuple(
         declaration(place, address, namespace=team, name=text(rng, 20), path="/ready")
@@ -67,7 +67,7 @@ def ordinary(rng):
     )
 
 
-def incompressible(rng, count=3, shared=False):
+def incompressible_name(rng, count=3, shared=False):
     name = ".".join([text(rng, 60), text(rng, 60), text(rng, 60), DOMAIN])
     hosts = [
         str(ipaddress.IPv6Address((0x2001 << 112) + rng.getrandbits(112))) for _ in range(count)
@@ -81,12 +81,12 @@ def incompressible(rng, count=3, shared=False):
     )
 
 
-def short(rng):
+def short_name(rng):
     hosts = rng.sample(addresses(300), 20)
     return f"{text(rng, 5)}.{DOMAIN}", (declaration(FRA_SOURCE, *hosts),)
 
 
-def filled(make, count, capacity):
+def fill_to_capacity(make, count, capacity):
     rng, discovered = random.Random(1), {}
     for name, declarations in (make(rng) for _ in range(count)):
         assert capacity.reserve(name, (), declarations) == ""
@@ -94,7 +94,7 @@ def filled(make, count, capacity):
     return discovered
 
 
-def list_bytes(configured, discovered):
+def monitor_list_size(configured, discovered):
     return len(codec.WireMonitors(configured.with_discovered(discovered, {}).monitors).rich_body)
 
 
@@ -119,18 +119,18 @@ def state_bytes(discovered):
 @pytest.mark.parametrize(
     ("make", "count"),
     [
-        (ordinary, 1000),
-        (incompressible, 100),
-        (lambda rng: incompressible(rng, 30, shared=True), 20),
-        (short, 100),
+        (typical_name, 1000),
+        (incompressible_name, 100),
+        (lambda rng: incompressible_name(rng, 30, shared=True), 20),
+        (short_name, 100),
     ],
 )
 def test_names_fit_and_the_estimates_are_upper_bounds(make, count):
-    capacity = Capacity(SETTINGS, {}, {})
-    discovered = filled(make, count, capacity)
-    assert list_bytes(SETTINGS, discovered) <= capacity.list_bytes
+    capacity = NameCapacity(SETTINGS, {}, {})
+    discovered = fill_to_capacity(make, count, capacity)
+    assert monitor_list_size(SETTINGS, discovered) <= capacity.list_bytes
     assert state_bytes(discovered) <= capacity.state_bytes
-    new_capacity = Capacity(SETTINGS, discovered, {})
+    new_capacity = NameCapacity(SETTINGS, discovered, {})
     assert new_capacity.reserve(WEB, (), ()) == ""
     assert (new_capacity.list_bytes, new_capacity.state_bytes) == (
         capacity.list_bytes,
@@ -152,9 +152,9 @@ def test_list_estimate_covers_the_options_of_the_table_and_configured_names(poli
     one = declaration(FRA_SOURCE)._replace(
         targets=(Target("10.0.0.1", name=f"{'e' * 60}.example.net"),)
     )
-    capacity = Capacity(configured, {})
-    discovered = filled(lambda rng: (f"{text(rng, 60)}.{DOMAIN}", (one,)), 15, capacity)
-    assert list_bytes(configured, discovered) <= capacity.list_bytes
+    capacity = NameCapacity(configured, {})
+    discovered = fill_to_capacity(lambda rng: (f"{text(rng, 60)}.{DOMAIN}", (one,)), 15, capacity)
+    assert monitor_list_size(configured, discovered) <= capacity.list_bytes
 
 
 def test_limit_on_endpoints_bounds_the_other_messages():
@@ -163,7 +163,7 @@ def test_limit_on_endpoints_bounds_the_other_messages():
 
     longest = Monitor("https", "2001:1db8:" + ":".join(["ffff"] * 6), 65535, "/")
     wire = codec.WireMonitors(MonitorList((longest,), (0,)))
-    fetched = codec.read_monitors(wire.rich_body, is_rich=True)
+    fetched = codec.parse_monitors(wire.rich_body, is_rich=True)
     report = codec.write_statuses(
         fetched, bytes([DOWN]), {}, changed_indexes=[0], expiries={0: 2e9}
     )
@@ -171,7 +171,7 @@ def test_limit_on_endpoints_bounds_the_other_messages():
     ids = peer_messages.MonitorIdsMessage(("x" * 64,) * ENDPOINTS_MAX)
     assert len(peer_messages.to_bytes(ids)) < PEER_PAYLOAD_BYTES_MAX
     wire = codec.WireMonitors(MonitorList((Monitor("tcp", "223.255.255.254", 65535),), (0,)))
-    fetched = codec.read_monitors(wire.legacy_body, is_rich=False)
+    fetched = codec.parse_monitors(wire.legacy_body, is_rich=False)
     report = codec.write_statuses(fetched, bytes([UP]), {})
     assert len(fetched.entries) == 1
     assert repeated(report, ETCD_ENDPOINTS_MAX) <= codec.STATUSES_BYTES_MAX
@@ -181,7 +181,7 @@ def test_limit_on_endpoints_bounds_the_other_messages():
 
 @pytest.mark.parametrize(("place", "limit"), [(FILE, 1000), (FRA_SOURCE, 4000)])
 def test_addresses_of_one_name_are_limited(place, limit):
-    capacity, hosts = Capacity(SETTINGS, {}), addresses(limit + 1)
+    capacity, hosts = NameCapacity(SETTINGS, {}), addresses(limit + 1)
     reason = capacity.reserve(WEB, (), (declaration(place, *hosts),))
     assert reason == f"the name would have more than {limit} addresses"
     assert capacity.reserve(WEB, (), (declaration(place, *hosts[1:]),)) == ""
@@ -194,7 +194,7 @@ def test_endpoints_are_limited_together_with_all_others(has_etcd, limit):
     source = replace(TABLE.templates[0].sources[0], place="/endpoints.json")
     other = replace(balancer("www.example.org", "192.0.2.1"), sources=(source,))
     configured = settings(other, name_tables=(TABLE,), keeps_monitor_list=has_etcd)
-    capacity = Capacity(configured, {source.place: tuple(map(Target, addresses(limit - 3)))})
+    capacity = NameCapacity(configured, {source.place: tuple(map(Target, addresses(limit - 3)))})
     reason = capacity.reserve(WEB, (), (declaration(FRA_SOURCE, *addresses(3)),))
     assert reason == f"with it, dnslb would have more than {limit} endpoints"
     assert capacity.reserve(WEB, (), (declaration(FRA_SOURCE, *addresses(2)),)) == ""
@@ -205,11 +205,11 @@ def test_endpoints_are_limited_together_with_all_others(has_etcd, limit):
 )
 def test_only_growth_is_refused_beyond_a_limit(released, count, limit):
     rng = random.Random(3)
-    names = [incompressible(rng, count) for _ in range(400 if count == 3 else 6)]
+    names = [incompressible_name(rng, count) for _ in range(400 if count == 3 else 6)]
     discovered = {
         key: rows for name, some in names for key, rows in stored_declarations(name, *some).items()
     }
-    capacity, (name, before) = Capacity(SETTINGS, discovered, released), names[0]
+    capacity, (name, before) = NameCapacity(SETTINGS, discovered, released), names[0]
     assert capacity.reserve(WEB, (), (declaration(FRA_SOURCE, "192.0.2.1"),)).endswith(limit)
     after = (before[0]._replace(path=before[0].path[:-1] + "/"), before[1])
     assert capacity.reserve(name, before, after) == ""
@@ -221,5 +221,5 @@ def test_only_growth_is_refused_beyond_a_limit(released, count, limit):
 def test_released_names_take_room_in_the_configmap():
     rrset = ReleasedRRset("example.org", 30, frozenset(addresses(2)))
     released = {RRsetKey(f"old{i}.{DOMAIN}", "A"): rrset for i in range(5000)}
-    name, declarations = ordinary(random.Random(1))
-    assert "ConfigMap" in Capacity(SETTINGS, {}, released).reserve(name, (), declarations)
+    name, declarations = typical_name(random.Random(1))
+    assert "ConfigMap" in NameCapacity(SETTINGS, {}, released).reserve(name, (), declarations)

@@ -27,7 +27,7 @@ from dnslb.model.checks.http_options import SourcedValue
 from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.views.status import StatusAlert
 from tests.doubles.pki import Authority
-from tests.doubles.threaded_server import serving
+from tests.doubles.threaded_server import serve_in_thread
 from tests.tidy import ROOT
 
 ALERT = StatusAlert("critical", "all-down", "www", 1000.0, "www is down: a & b", "dnslbctl why www")
@@ -60,12 +60,12 @@ async def deliver(config: NotifyConfig, message: Notification, wall: float = 101
 
 
 class RequestLog:
-    """The requests that a server received. ``answer`` gives the status and text for each body."""
+    """The requests that a server received. ``respond`` gives the status and text for each body."""
 
     def __init__(
         self, answer: Callable[[dict[str, object]], tuple[int, str]], retry_after: str = ""
     ) -> None:
-        self.answer = answer
+        self.respond = answer
         self.retry_after = retry_after
         self.bodies: list[bytes] = []
         self.headers: list[dict[str, str]] = []
@@ -77,7 +77,7 @@ class WebServer(ThreadingHTTPServer):
 
 
 @contextmanager
-def served(request_log: RequestLog, tls: ssl.SSLContext | None = None) -> Iterator[str]:
+def http_server(request_log: RequestLog, tls: ssl.SSLContext | None = None) -> Iterator[str]:
     """The URL of a server on this machine."""
 
     class Handler(BaseHTTPRequestHandler):
@@ -87,7 +87,7 @@ def served(request_log: RequestLog, tls: ssl.SSLContext | None = None) -> Iterat
             request_log.headers.append(
                 {name.lower(): value for name, value in self.headers.items()}
             )
-            status, text = request_log.answer(json.loads(body))
+            status, text = request_log.respond(json.loads(body))
             self.send_response(status)
             self.send_header("Content-Length", str(len(text)))
             self.send_header("Retry-After", request_log.retry_after)
@@ -100,7 +100,7 @@ def served(request_log: RequestLog, tls: ssl.SSLContext | None = None) -> Iterat
     server = WebServer(("127.0.0.1", 0), Handler)
     if tls is not None:
         server.socket = tls.wrap_socket(server.socket, server_side=True)
-    with serving(server) as port:
+    with serve_in_thread(server) as port:
         yield f"http{'s' if tls else ''}://127.0.0.1:{port}/hook?token=s3cret"
 
 
@@ -122,7 +122,7 @@ async def test_secret_files_are_reread_after_rejected_delivery(tmp_path: Path) -
     token_file.write_text("old")
     responses = {"old": (401, "who?"), "new": (204, "")}
     request_log = RequestLog(lambda body: responses[request_log.headers[-1]["authorization"]])
-    with served(request_log) as url:
+    with http_server(request_log) as url:
         url_file.write_text(url)
         config = NotifyConfig(
             webhook=read_secret(f"file:{url_file}", {}),
@@ -166,7 +166,7 @@ def test_text_gives_the_impact_once_as_that_of_the_whole_installation() -> None:
 
 async def test_a_webhook_gets_a_signed_message() -> None:
     request_log = RequestLog(lambda body: (204, ""))
-    with served(request_log) as url:
+    with http_server(request_log) as url:
         config = NotifyConfig(webhook=Secret(url), webhook_secret=Secret(KEY))
         assert await deliver(config, FIRING) is None
         assert await deliver(config, FIRING, 1012.0) is None
@@ -216,7 +216,7 @@ async def test_a_webhook_gets_a_signed_message() -> None:
 async def test_rejected_delivery_reports_reason_without_secrets(
     response: tuple[int, str], sentence: str
 ) -> None:
-    with served(RequestLog(lambda body: response)) as url:
+    with http_server(RequestLog(lambda body: response)) as url:
         error = await deliver(NotifyConfig(webhook=Secret(url)), FIRING)
     assert error == f"the webhook at {url.split('/')[2]} {sentence}"
 
@@ -242,7 +242,7 @@ async def test_malformed_webhook_response_is_reported(response: bytes, sentence:
             self.request.recv(100_000)
             self.request.sendall(response)
 
-    with serving(socketserver.TCPServer(("127.0.0.1", 0), Handler)) as port:
+    with serve_in_thread(socketserver.TCPServer(("127.0.0.1", 0), Handler)) as port:
         error = await deliver(NotifyConfig(webhook=Secret(f"http://127.0.0.1:{port}/")), FIRING)
     assert error is not None
     assert error.startswith(f"the webhook at 127.0.0.1:{port} {sentence}")
@@ -259,7 +259,7 @@ async def test_malformed_webhook_response_is_reported(response: bytes, sentence:
     ],
 )
 async def test_retry_after_header_is_parsed(retry_after: str, seconds: float) -> None:
-    with served(RequestLog(lambda body: (429, ""), retry_after)) as url:
+    with http_server(RequestLog(lambda body: (429, ""), retry_after)) as url:
         delivery = Delivery(NotifyConfig(webhook=Secret(url)), "fra-1")
         failure = await delivery.deliver(FIRING, 1010.0)
     assert failure is not None
@@ -268,7 +268,7 @@ async def test_retry_after_header_is_parsed(retry_after: str, seconds: float) ->
 
 async def test_a_webhook_gets_password_and_headers() -> None:
     request_log = RequestLog(lambda body: (204, ""))
-    with served(request_log) as url:
+    with http_server(request_log) as url:
         headers = (
             ("X-Key", SourcedValue("env:KEY", "s3cret")),
             ("content-type", SourcedValue("x", "x/y")),
@@ -284,7 +284,7 @@ async def test_webhook_credentials_are_reread_after_401(tmp_path: Path) -> None:
     file = tmp_path / "password"
     file.write_text("old")
     request_log = RequestLog(lambda body: (204 if len(request_log.bodies) > 1 else 401, "who?"))
-    with served(request_log) as url:
+    with http_server(request_log) as url:
         password = read_secret(f"file:{file}", {})
         config = with_login(NotifyConfig(webhook=Secret(url), user="kim", password=password), {})
         deliver = Delivery(config, "fra-1").deliver
@@ -305,7 +305,9 @@ def test_message_id_changes_with_each_message_but_not_between_retries() -> None:
 
 
 async def test_unreachable_webhook_is_reported() -> None:
-    with serving(socketserver.TCPServer(("127.0.0.1", 0), socketserver.BaseRequestHandler)) as port:
+    with serve_in_thread(
+        socketserver.TCPServer(("127.0.0.1", 0), socketserver.BaseRequestHandler)
+    ) as port:
         pass
     config = NotifyConfig(webhook=Secret(f"http://127.0.0.1:{port}/"))
     error = await deliver(config, FIRING)
@@ -315,7 +317,7 @@ async def test_unreachable_webhook_is_reported() -> None:
 async def test_unresponsive_webhook_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(delivery, "RESPONSE_S_MAX", 0.2)
     release = threading.Event()
-    with served(RequestLog(lambda body: (200, str(release.wait(100))))) as url:
+    with http_server(RequestLog(lambda body: (200, str(release.wait(100))))) as url:
         error = await deliver(NotifyConfig(webhook=Secret(url)), FIRING)
         release.set()
     assert error == f"the webhook at {url.split('/')[2]} did not respond within 0.2 s"
@@ -330,7 +332,7 @@ async def test_webhook_with_untrusted_certificate_gets_no_message(
     assert files.cert is not None
     context.load_cert_chain(files.cert, files.key)
     request_log = RequestLog(lambda body: (200, ""))
-    with served(request_log, context) as url:
+    with http_server(request_log, context) as url:
         error = await deliver(NotifyConfig(webhook=Secret(url)), FIRING)
         assert error is not None
         assert "certificate comes from an unknown CA" in error
@@ -407,7 +409,7 @@ async def test_failed_notify_command_is_reported(command: tuple[str, ...], sente
 # ------------------------------------------------------------------------ the manual's examples
 
 
-def example(name: str, tmp_path: Path, old: str, new: str) -> NotifyConfig:
+def example_config(name: str, tmp_path: Path, old: str, new: str) -> NotifyConfig:
     """The script of the manual, which has to reach ``new`` instead of ``old``."""
     assert old in EXAMPLES[name]
     script = tmp_path / "notify"
@@ -415,23 +417,23 @@ def example(name: str, tmp_path: Path, old: str, new: str) -> NotifyConfig:
     return NotifyConfig(command=(sys.executable, str(script)))
 
 
-def slack(body: dict[str, object]) -> tuple[int, str]:
+def fake_slack(body: dict[str, object]) -> tuple[int, str]:
     """An incoming webhook, as api.slack.com documents it."""
     return (200, "ok") if body.get("text") else (400, "no_text")
 
 
 async def test_documented_slack_example_delivers_message(tmp_path: Path) -> None:
-    request_log = RequestLog(slack)
-    with served(request_log) as url:
+    request_log = RequestLog(fake_slack)
+    with http_server(request_log) as url:
         url_match = re.search(r"https://hooks.slack.com[^\"]+", EXAMPLES["Slack"])
         assert url_match is not None
-        config = example("Slack", tmp_path, url_match[0], url)
+        config = example_config("Slack", tmp_path, url_match[0], url)
         assert await deliver(config, FIRING) is None
     text = json.loads(request_log.bodies[0])["text"]
     assert text.startswith("critical: all endpoints down (www) [fra-1]\n  www is down: a &amp; b\n")
 
 
-def pagerduty(body: dict[str, object]) -> tuple[int, str]:
+def fake_pagerduty(body: dict[str, object]) -> tuple[int, str]:
     """The Events API v2: what must be there, and its limits."""
     payload = body["payload"]
     assert isinstance(payload, dict)
@@ -447,9 +449,11 @@ def pagerduty(body: dict[str, object]) -> tuple[int, str]:
 
 
 async def test_documented_pagerduty_example_triggers_and_resolves(tmp_path: Path) -> None:
-    request_log = RequestLog(pagerduty)
-    with served(request_log) as url:
-        config = example("PagerDuty", tmp_path, "https://events.pagerduty.com/v2/enqueue", url)
+    request_log = RequestLog(fake_pagerduty)
+    with http_server(request_log) as url:
+        config = example_config(
+            "PagerDuty", tmp_path, "https://events.pagerduty.com/v2/enqueue", url
+        )
         warning = Notification(replace(INCIDENT, severity="warning"), "firing", (ALERT,))
         for message in (warning, FIRING, RESOLVED):
             assert await deliver(config, message) is None
@@ -460,7 +464,7 @@ async def test_documented_pagerduty_example_triggers_and_resolves(tmp_path: Path
     assert {warned, fired} == {*ended}
 
 
-def teams(body: dict[str, object]) -> tuple[int, str]:
+def fake_teams(body: dict[str, object]) -> tuple[int, str]:
     """A workflow that posts the adaptive cards of a request."""
     attachments = body["attachments"]
     assert isinstance(attachments, list)
@@ -474,11 +478,11 @@ def teams(body: dict[str, object]) -> tuple[int, str]:
 
 
 async def test_documented_teams_example_delivers_message(tmp_path: Path) -> None:
-    request_log = RequestLog(teams)
-    with served(request_log) as url:
+    request_log = RequestLog(fake_teams)
+    with http_server(request_log) as url:
         url_match = re.search(r"https://[^\"]+logic.azure.com[^\"]+", EXAMPLES["Teams"])
         assert url_match is not None
-        assert await deliver(example("Teams", tmp_path, url_match[0], url), FIRING) is None
+        assert await deliver(example_config("Teams", tmp_path, url_match[0], url), FIRING) is None
     blocks = json.loads(request_log.bodies[0])["attachments"][0]["content"]["body"]
     title, sentence, _ = (block["inlines"][0]["text"] for block in blocks)
     assert title.startswith("critical: all endpoints down (www)")
@@ -488,9 +492,9 @@ async def test_documented_teams_example_delivers_message(tmp_path: Path) -> None
 async def test_documented_alertmanager_example_fires_and_resolves(tmp_path: Path) -> None:
     """Alertmanager identifies an alert by its labels, and resolves it at its end time."""
     request_log = RequestLog(lambda body: (200, ""))
-    with served(request_log) as url:
+    with http_server(request_log) as url:
         example_url = "http://alertmanager.example.org:9093/api/v2/alerts"
-        config = example("Alertmanager", tmp_path, example_url, url)
+        config = example_config("Alertmanager", tmp_path, example_url, url)
         for message in (FIRING, RESOLVED):
             assert await deliver(config, message) is None
     (fired,), ended = map(json.loads, request_log.bodies)
@@ -503,7 +507,7 @@ async def test_documented_alertmanager_example_fires_and_resolves(tmp_path: Path
 class MailServer(socketserver.StreamRequestHandler):
     """An SMTP server (RFC 5321) that can receive one message."""
 
-    letters: list[str]
+    emails: list[str]
 
     def handle(self) -> None:
         self._reply("220 mail.example.org")
@@ -513,7 +517,7 @@ class MailServer(socketserver.StreamRequestHandler):
                 mail = ""
                 while (line := self.rfile.readline().decode()) != ".\r\n":
                     mail += line
-                self.letters.append(mail)
+                self.emails.append(mail)
             self._reply("221 bye" if line.upper() == "QUIT" else "250 ok")
 
     def _reply(self, text: str) -> None:
@@ -521,11 +525,11 @@ class MailServer(socketserver.StreamRequestHandler):
 
 
 async def test_documented_mail_example_delivers_message(tmp_path: Path) -> None:
-    MailServer.letters = []
-    with serving(socketserver.TCPServer(("127.0.0.1", 0), MailServer)) as port:
-        config = example("Mail", tmp_path, '"localhost", 25', f'"127.0.0.1", {port}')
+    MailServer.emails = []
+    with serve_in_thread(socketserver.TCPServer(("127.0.0.1", 0), MailServer)) as port:
+        config = example_config("Mail", tmp_path, '"localhost", 25', f'"127.0.0.1", {port}')
         assert await deliver(config, FIRING) is None
-    (mail,) = MailServer.letters
+    (mail,) = MailServer.emails
     assert "Subject: firing: www is down: a & b\r\n" in mail
     assert f"Message-ID: <{FIRING.id}@dnslb.example.org>\r\n" in mail
     assert "Date: " in mail

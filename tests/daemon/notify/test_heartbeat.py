@@ -12,10 +12,10 @@ from dnslb.config.syntax.value_parsing import Secret
 from dnslb.config.tables.notify import NotifyConfig
 from dnslb.daemon.alerting.registry import ActiveAlerts
 from dnslb.daemon.notify.delivery import DeliveryFailure
-from dnslb.daemon.notify.heartbeat import INTERVAL_S, POLL_S, Call, Heartbeat
+from dnslb.daemon.notify.heartbeat import INTERVAL_S, POLL_INTERVAL_S, Call, Heartbeat
 from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
-from tests.daemon.sample_data import no_status
+from tests.daemon.sample_data import empty_status
 
 HOUR_S = 3600.0
 
@@ -27,15 +27,15 @@ def config(url: str) -> NotifyConfig:
 class HeartbeatHarness:
     """An instance and the heartbeat service that it calls.
 
-    ``works`` is whether the controller makes progress, and ``refused`` is the service's error.
+    ``is_responsive`` is whether the controller makes progress, and ``failure`` is the service's error.
     """
 
     def __init__(self) -> None:
-        self.works = self.may_write = True
-        self.refused: DeliveryFailure | None = None
+        self.is_responsive = self.may_write = True
+        self.failure: DeliveryFailure | None = None
         self.calls: list[tuple[str, float]] = []
         clock = FakeClock()
-        self._status = Watchable(no_status())
+        self._status = Watchable(empty_status())
         self.alerts = ActiveAlerts(lambda: clock.now().wall, lambda: None)
         self.heartbeat = Heartbeat(
             config("https://a.example.org/1"),
@@ -48,14 +48,14 @@ class HeartbeatHarness:
         )
 
     def _wake(self) -> None:
-        if self.works:
+        if self.is_responsive:
             self._status.set(self._status.value)
 
     async def _make_call(self, url: Secret) -> Call:
         async def call(wall: float) -> DeliveryFailure | None:
             await trio.lowlevel.checkpoint()
             self.calls.append((url.reveal(), trio.current_time()))
-            return self.refused
+            return self.failure
 
         await trio.lowlevel.checkpoint()
         return call
@@ -67,12 +67,12 @@ class HeartbeatHarness:
         return len(self.calls) - call_count
 
     @property
-    def rows(self) -> list[str]:
-        return [alert.sentence for alert in self.alerts.merge_into(no_status()).attention]
+    def alert_texts(self) -> list[str]:
+        return [alert.sentence for alert in self.alerts.merge_into(empty_status()).attention]
 
 
 @asynccontextmanager
-async def running() -> AsyncIterator[HeartbeatHarness]:
+async def running_heartbeat() -> AsyncIterator[HeartbeatHarness]:
     harness = HeartbeatHarness()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(harness.heartbeat.run)
@@ -83,41 +83,41 @@ async def running() -> AsyncIterator[HeartbeatHarness]:
 async def test_heartbeat_is_sent_every_minute_only_by_working_leader(
     autojump_clock: MockClock,
 ) -> None:
-    async with running() as harness:
-        assert await harness.count(2 * POLL_S) == 1
+    async with running_heartbeat() as harness:
+        assert await harness.count(2 * POLL_INTERVAL_S) == 1
         assert await harness.count(HOUR_S) == 60
         harness.may_write = False  # another member leads, or none
         assert await harness.count(HOUR_S) == 0
         harness.may_write = True
-        assert await harness.count(2 * POLL_S) == 1
-        harness.works = False
+        assert await harness.count(2 * POLL_INTERVAL_S) == 1
+        harness.is_responsive = False
         assert await harness.count(HOUR_S) == 0
 
 
 async def test_failed_heartbeat_is_retried_and_raises_alert(autojump_clock: MockClock) -> None:
-    async with running() as harness:
-        harness.refused = DeliveryFailure("returned HTTP 404 not found")
+    async with running_heartbeat() as harness:
+        harness.failure = DeliveryFailure("returned HTTP 404 not found")
         calls = await harness.count(INTERVAL_S)
         assert 3 <= calls <= 5
-        (message,) = harness.rows
+        (message,) = harness.alert_texts
         assert message.endswith("the heartbeat at a.example.org returned HTTP 404 not found")
-        harness.refused = None
+        harness.failure = None
         await trio.sleep(INTERVAL_S + 1)
-        assert harness.rows == []
-        harness.refused = DeliveryFailure("returned HTTP 429", 300.0)
+        assert harness.alert_texts == []
+        harness.failure = DeliveryFailure("returned HTTP 429", 300.0)
         await trio.sleep(INTERVAL_S + 1)
         assert await harness.count(299 - INTERVAL_S) == 0
-        assert harness.rows
+        assert harness.alert_texts
         harness.may_write = False
-        await trio.sleep(2 * POLL_S)
-        assert harness.rows == []
+        await trio.sleep(2 * POLL_INTERVAL_S)
+        assert harness.alert_texts == []
 
 
 async def test_a_reload_calls_the_new_url_at_once(autojump_clock: MockClock) -> None:
-    async with running() as harness:
+    async with running_heartbeat() as harness:
         await trio.sleep(10)
         harness.heartbeat.reconfigure(config("https://a.example.org/2"))
-        await trio.sleep(2 * POLL_S)
+        await trio.sleep(2 * POLL_INTERVAL_S)
         assert [url for url, _ in harness.calls] == [f"https://a.example.org/{n}" for n in (1, 2)]
         harness.heartbeat.reconfigure(None)
         assert await harness.count(HOUR_S) == 0
@@ -126,8 +126,8 @@ async def test_a_reload_calls_the_new_url_at_once(autojump_clock: MockClock) -> 
 async def test_internal_error_raises_alert_without_stopping_daemon(
     autojump_clock: MockClock,
 ) -> None:
-    async with running() as harness:
-        harness.refused = "no answer at all"  # type: ignore[assignment]
+    async with running_heartbeat() as harness:
+        harness.failure = "no answer at all"  # type: ignore[assignment]
         await trio.sleep(HOUR_S)
-        (message,) = harness.rows
+        (message,) = harness.alert_texts
         assert "this is a bug in dnslb" in message

@@ -18,21 +18,21 @@ from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.views.status import DNS_SERVER, AlertFacts, Severity, StatusAlert, ZoneView
 from tests.doubles.operations import make_status
 
-DOWN, SILENT = ("all-down", "www"), ("agent-silent", "fra-1")
+ALL_DOWN, AGENT_SILENT = ("all-down", "www"), ("agent-silent", "fra-1")
 ZONE, SERVER = ("zone-error", "example.org"), ("server-silent", DNS_SERVER)
-BLOCKED = ("failover-blocked", "www")
-FROZEN = {"provider_error": "the zone is frozen", "is_refusal": True}
+FAILOVER_BLOCKED = ("failover-blocked", "www")
+FROZEN_ZONE_FACTS = {"provider_error": "the zone is frozen", "is_refusal": True}
 
 
 class IncidentPoller:
-    """Polls once a second, as the daemon does, and delivers each message unless ``broken``."""
+    """Polls once a second, as the daemon does, and delivers each message unless ``delivery_fails``."""
 
     def __init__(self, stored: Iterable[Incident] = ()) -> None:
         self.mono = 1000.0
-        self.rows: dict[tuple[str, str], StatusAlert] = {}
+        self.alerts: dict[tuple[str, str], StatusAlert] = {}
         self.zones: dict[str, ZoneView] = {}
         self.messages: list[Notification] = []
-        self.broken = False
+        self.delivery_fails = False
         self.remind_s: float | None = None
         self.log = IncidentLog(stored, self.now)
 
@@ -40,7 +40,7 @@ class IncidentPoller:
     def now(self) -> Now:
         return Now(self.mono, self.mono, self.mono)
 
-    def begin(
+    def fire(
         self,
         *keys: tuple[str, str],
         severity: Severity = "critical",
@@ -52,22 +52,22 @@ class IncidentPoller:
             alert = StatusAlert(
                 severity, kind, subject, self.mono, sentence, "look", part_of, alert_facts
             )
-            self.rows[kind, subject] = alert
+            self.alerts[kind, subject] = alert
 
-    def end(self, *keys: tuple[str, str]) -> None:
+    def resolve(self, *keys: tuple[str, str]) -> None:
         for key in keys:
-            del self.rows[key]
+            del self.alerts[key]
 
     def wait(self, seconds: float) -> list[str]:
         """Advance time, and return the notifications that were sent meanwhile."""
         message_count = len(self.messages)
-        alerts = link_to_root_causes(self.rows.values(), self.zones)
+        alerts = link_to_root_causes(self.alerts.values(), self.zones)
         problems = problems_in(make_status(attention=alerts, zones=self.zones))
         for _ in range(round(seconds)):
             self.mono += 1
             self.log.update(problems, self.now)
             for message in (
-                [] if self.broken else list(self.log.due_messages(self.now, self.remind_s))
+                [] if self.delivery_fails else list(self.log.due_messages(self.now, self.remind_s))
             ):
                 self.log.record_delivery(message, self.now)
                 self.messages.append(message)
@@ -87,9 +87,9 @@ def poller() -> IncidentPoller:
 @pytest.mark.parametrize("grouped_alike", [True, False])
 def test_outage_is_one_incident_and_not_renotified_by_next_leader(grouped_alike: bool) -> None:
     def fail(poller: IncidentPoller, cause: str) -> None:
-        poller.begin(("outage", cause))
-        poller.begin(DOWN, part_of=cause)
-        poller.begin(("site-down", "fra"), severity="warning", part_of=cause)
+        poller.fire(("outage", cause))
+        poller.fire(ALL_DOWN, part_of=cause)
+        poller.fire(("site-down", "fra"), severity="warning", part_of=cause)
 
     poller = IncidentPoller()
     fail(poller, "192.0.2.1")
@@ -105,55 +105,55 @@ def test_outage_is_one_incident_and_not_renotified_by_next_leader(grouped_alike:
 def test_short_lived_alert_is_not_notified(
     poller: IncidentPoller, severity: Severity, lasts_s: float
 ) -> None:
-    poller.begin(DOWN, severity=severity)
+    poller.fire(ALL_DOWN, severity=severity)
     poller.wait(lasts_s)
-    poller.end(DOWN)
+    poller.resolve(ALL_DOWN)
     assert poller.wait(2 * RESOLVE_S) == []
 
 
 def test_flapping_alert_is_notified_once(poller: IncidentPoller) -> None:
     for _ in range(20):
-        poller.begin(DOWN)
+        poller.fire(ALL_DOWN)
         poller.wait(5)
-        poller.end(DOWN)
+        poller.resolve(ALL_DOWN)
         poller.wait(RESOLVE_S / 2)
     assert len(poller.messages) == 1
     assert poller.wait(RESOLVE_S) == ["resolved www: all-down"]
-    poller.begin(DOWN)
+    poller.fire(ALL_DOWN)
     assert poller.wait(RESOLVE_S) == ["firing www: all-down"]
 
 
 def test_alerts_covered_by_overflow_entry_are_not_renotified(poller: IncidentPoller) -> None:
-    poller.begin(("all-down", "more"), *(("all-down", f"www{n}") for n in range(100)))
+    poller.fire(("all-down", "more"), *(("all-down", f"www{n}") for n in range(100)))
     poller.wait(RESOLVE_S)
-    poller.end(*(("all-down", f"www{n}") for n in range(50)))
-    poller.begin(*(("all-down", f"api{n}") for n in range(50)))
+    poller.resolve(*(("all-down", f"www{n}") for n in range(50)))
+    poller.fire(*(("all-down", f"api{n}") for n in range(50)))
     poller.wait(2 * RESOLVE_S)
     assert len(poller.log.incidents[0].problems) == 101  # or what is stored would keep growing
-    poller.end(("all-down", "more"))
-    poller.begin(("all-down", "last"))
+    poller.resolve(("all-down", "more"))
+    poller.fire(("all-down", "last"))
     poller.wait(2 * RESOLVE_S)
     assert len(poller.messages) == 1
-    poller.rows.clear()
+    poller.alerts.clear()
     poller.wait(2 * RESOLVE_S)
     assert [message.state for message in poller.messages] == ["firing", "resolved"]
 
 
 def test_alert_that_begins_after_the_overflow_has_ended_is_notified(poller: IncidentPoller) -> None:
-    poller.begin(("failover-blocked", "more"), *(("failover-blocked", f"n{n}") for n in range(100)))
+    poller.fire(("failover-blocked", "more"), *(("failover-blocked", f"n{n}") for n in range(100)))
     assert len(poller.wait(20)) == 1
-    poller.rows.clear()
+    poller.alerts.clear()
     poller.wait(30)
-    poller.begin(BLOCKED)
+    poller.fire(FAILOVER_BLOCKED)
     assert poller.wait(CRITICAL_S) == ["firing www: failover-blocked"]
 
 
 def test_restart_neither_renotifies_nor_resolves_early(poller: IncidentPoller) -> None:
-    poller.begin(DOWN)
+    poller.fire(ALL_DOWN)
     poller.wait(RESOLVE_S)
     after = IncidentPoller(poller.log.incidents)
     assert after.wait(RESOLVE_S + 5) == []  # nothing is known yet
-    after.begin(DOWN)
+    after.fire(ALL_DOWN)
     assert after.wait(2 * GRACE_S) == []
     new_poller = IncidentPoller(poller.log.incidents)
     assert new_poller.wait(GRACE_S + 5) == ["resolved www: all-down"]
@@ -162,11 +162,11 @@ def test_restart_neither_renotifies_nor_resolves_early(poller: IncidentPoller) -
 def test_critical_alerts_of_one_hold_down_share_an_incident_and_later_ones_do_not(poller) -> None:
     names = [("all-down", f"www{n}") for n in range(15)]
     for name in names:
-        poller.begin(name)
+        poller.fire(name)
         poller.wait(1)
     poller.wait(CRITICAL_S)
     assert [len(message.alerts) for message in poller.messages] == [10, 5]
-    poller.end(*names[:10])
+    poller.resolve(*names[:10])
     assert poller.wait(RESOLVE_S - 1) == []
     assert poller.wait(1) == ["resolved www0: all-down (and 9 other alerts)"]
     assert poller.messages[0].incident.id == poller.messages[2].incident.id
@@ -174,18 +174,18 @@ def test_critical_alerts_of_one_hold_down_share_an_incident_and_later_ones_do_no
 
 @pytest.mark.parametrize("released", ["old", "www"])
 def test_unrelated_warning_does_not_keep_a_page_open(poller: IncidentPoller, released: str) -> None:
-    poller.begin(("released", released), severity="warning")
+    poller.fire(("released", released), severity="warning")
     poller.wait(3)
-    poller.begin(DOWN)
+    poller.fire(ALL_DOWN)
     assert poller.wait(15) == ["firing www: all-down"]
-    poller.end(DOWN)
+    poller.resolve(ALL_DOWN)
     assert poller.wait(RESOLVE_S) == [f"firing {released}: released", "resolved www: all-down"]
 
 
 def test_warnings_share_an_incident_only_if_alike_and_simultaneous(poller: IncidentPoller) -> None:
-    poller.begin(("released", "a"), ("released", "b"), SILENT, severity="warning")
+    poller.fire(("released", "a"), ("released", "b"), AGENT_SILENT, severity="warning")
     poller.wait(30)
-    poller.begin(("released", "c"), severity="warning")
+    poller.fire(("released", "c"), severity="warning")
     assert poller.wait(WARNING_S) == [
         "firing a: released (and 1 other alert)",
         "firing fra-1: agent-silent",
@@ -198,70 +198,70 @@ def test_warnings_share_an_incident_only_if_alike_and_simultaneous(poller: Incid
 )
 def test_hold_down_counts_the_total_time_within_a_minute(poller, times, pause_s, pages) -> None:
     for _ in range(times):
-        poller.begin(DOWN)
+        poller.fire(ALL_DOWN)
         poller.wait(4)
-        poller.end(DOWN)
+        poller.resolve(ALL_DOWN)
         poller.wait(pause_s)
     assert [notification.state for notification in poller.messages] == ["firing"] * pages
 
 
 def test_escalated_warning_is_sent_again_under_its_id_and_only_once(poller: IncidentPoller) -> None:
-    poller.begin(ZONE, severity="warning")
+    poller.fire(ZONE, severity="warning")
     poller.wait(WARNING_S)
-    poller.begin(ZONE)
+    poller.fire(ZONE)
     assert poller.wait(CRITICAL_S) == ["firing example.org: zone-error"]
     first, second = poller.messages
     assert first.id != second.id
     assert first.incident.id == second.incident.id
     assert (first.incident.severity, second.incident.severity) == ("warning", "critical")
     for severity in ("warning", "critical"):
-        poller.begin(ZONE, severity=severity)
+        poller.fire(ZONE, severity=severity)
         assert poller.wait(2 * RESOLVE_S) == []
 
 
 @pytest.mark.parametrize("other_escalates", [True, False])
 def test_escalated_warning_leaves_the_other_warnings_of_its_kind(poller, other_escalates) -> None:
     first, other = ("certificate-ends", "a"), ("certificate-ends", "b")
-    poller.begin(first, other, severity="warning")
+    poller.fire(first, other, severity="warning")
     poller.wait(WARNING_S)
-    poller.begin(first)
+    poller.fire(first)
     assert poller.wait(CRITICAL_S) == ["firing a: certificate-ends"]
     assert poller.wait(WARNING_S) == ["firing b: certificate-ends"]
     if other_escalates:
-        poller.begin(other)
+        poller.fire(other)
         assert poller.wait(CRITICAL_S) == ["firing b: certificate-ends"]
-    poller.end(first)
+    poller.resolve(first)
     assert poller.wait(RESOLVE_S) == ["resolved a: certificate-ends"]
 
 
 def test_cause_that_has_left_an_open_incident_pages_when_it_recurs(poller: IncidentPoller) -> None:
-    poller.begin(DOWN)
-    poller.begin(SERVER, server="ns1:53")
+    poller.fire(ALL_DOWN)
+    poller.fire(SERVER, server="ns1:53")
     poller.wait(CRITICAL_S)
-    poller.end(SERVER)
+    poller.resolve(SERVER)
     assert poller.wait(2 * RESOLVE_S) == []
-    poller.begin(SERVER, server="ns1:53")
+    poller.fire(SERVER, server="ns1:53")
     assert poller.wait(CRITICAL_S) == [f"firing {DNS_SERVER}: server-silent"]
 
 
 def test_alert_more_severe_than_overflow_entry_is_notified(poller: IncidentPoller) -> None:
-    poller.begin(("zone-error", "more"), ("zone-error", "a"), severity="warning")
+    poller.fire(("zone-error", "more"), ("zone-error", "a"), severity="warning")
     poller.wait(WARNING_S + 1)
-    poller.begin(("zone-error", "b"))
+    poller.fire(("zone-error", "b"))
     assert poller.wait(CRITICAL_S) == ["firing b: zone-error"]
 
 
 def test_later_effects_of_a_notified_cause_are_not_notified(poller: IncidentPoller) -> None:
-    poller.begin(SERVER, server="ns1:53")
+    poller.fire(SERVER, server="ns1:53")
     assert len(poller.wait(CRITICAL_S)) == 1
     for severity in ("warning", "critical"):
-        poller.begin(ZONE, severity=severity, server="ns1:53", provider_error="timeout")
+        poller.fire(ZONE, severity=severity, server="ns1:53", provider_error="timeout")
         assert poller.wait(100) == []
-    poller.begin(BLOCKED, causes=(ZONE,))
+    poller.fire(FAILOVER_BLOCKED, causes=(ZONE,))
     assert poller.wait(100) == []
-    poller.end(SERVER)  # The zone still shows its last error.
+    poller.resolve(SERVER)  # The zone still shows its last error.
     assert poller.wait(30) == []
-    poller.end(ZONE, BLOCKED)
+    poller.resolve(ZONE, FAILOVER_BLOCKED)
     assert poller.wait(RESOLVE_S) == [f"resolved {DNS_SERVER}: server-silent"]
 
 
@@ -269,25 +269,25 @@ def test_later_effects_of_a_notified_cause_are_not_notified(poller: IncidentPoll
 def test_new_cause_with_the_same_effects_is_a_new_incident(
     poller: IncidentPoller, is_thawed: bool
 ) -> None:
-    poller.begin(ZONE, **FROZEN)
-    poller.begin(BLOCKED, causes=(ZONE,), **FROZEN)
+    poller.fire(ZONE, **FROZEN_ZONE_FACTS)
+    poller.fire(FAILOVER_BLOCKED, causes=(ZONE,), **FROZEN_ZONE_FACTS)
     assert poller.wait(30) == ["firing example.org: zone-error"]
     if is_thawed:
-        poller.end(ZONE, BLOCKED)
+        poller.resolve(ZONE, FAILOVER_BLOCKED)
         poller.wait(5)
-    poller.begin(ZONE, severity="warning", server="ns1:53", provider_error="connection refused")
+    poller.fire(ZONE, severity="warning", server="ns1:53", provider_error="connection refused")
     poller.wait(1)
-    poller.begin(SERVER, server="ns1:53")
-    poller.begin(BLOCKED, causes=(ZONE,))
+    poller.fire(SERVER, server="ns1:53")
+    poller.fire(FAILOVER_BLOCKED, causes=(ZONE,))
     assert poller.wait(CRITICAL_S) == [f"firing {DNS_SERVER}: server-silent"]
     assert poller.wait(RESOLVE_S) == ["resolved example.org: zone-error"] * is_thawed
 
 
 def test_effect_that_outlasts_its_cause_for_another_reason_is_a_new_incident(poller) -> None:
-    poller.begin(SERVER, ZONE, server="ns1:53")
+    poller.fire(SERVER, ZONE, server="ns1:53")
     poller.wait(30)
-    poller.end(SERVER)
-    poller.begin(ZONE, **FROZEN)
+    poller.resolve(SERVER)
+    poller.fire(ZONE, **FROZEN_ZONE_FACTS)
     assert poller.wait(RESOLVE_S) == [
         "firing example.org: zone-error",
         f"resolved {DNS_SERVER}: server-silent",
@@ -297,21 +297,21 @@ def test_effect_that_outlasts_its_cause_for_another_reason_is_a_new_incident(pol
 def test_other_alert_with_the_same_error_joins_also_after_a_leader_change(
     poller: IncidentPoller,
 ) -> None:
-    poller.begin(ZONE, **FROZEN)
+    poller.fire(ZONE, **FROZEN_ZONE_FACTS)
     poller.wait(30)
     new_poller = IncidentPoller(poller.log.incidents)
-    new_poller.begin(("not-ready", "www"), provider_error=FROZEN["provider_error"])
+    new_poller.fire(("not-ready", "www"), provider_error=FROZEN_ZONE_FACTS["provider_error"])
     assert new_poller.wait(3 * GRACE_S) == []
 
 
 @pytest.mark.parametrize("is_refusal", [True, False])
 def test_second_zone_has_its_own_incident_only_if_the_provider_refuses(poller, is_refusal) -> None:
-    poller.begin(ZONE, provider_error="error 1", is_refusal=is_refusal)
+    poller.fire(ZONE, provider_error="error 1", is_refusal=is_refusal)
     poller.wait(30)
-    poller.begin(("zone-errors", "zones"), provider_error="error 1", is_refusal=is_refusal)
-    poller.begin(("zone-error", "example.net"), provider_error="error 2", is_refusal=is_refusal)
+    poller.fire(("zone-errors", "zones"), provider_error="error 1", is_refusal=is_refusal)
+    poller.fire(("zone-error", "example.net"), provider_error="error 2", is_refusal=is_refusal)
     assert poller.wait(30) == ["firing example.net: zone-error"] * is_refusal
-    poller.end(ZONE, ("zone-errors", "zones"))
+    poller.resolve(ZONE, ("zone-errors", "zones"))
     assert poller.wait(2 * RESOLVE_S) == ["resolved example.org: zone-error"] * is_refusal
 
 
@@ -329,22 +329,22 @@ def test_zone_that_worked_while_another_failed_pages(
 ) -> None:
     def fail(zone: str, worked_wall: float, error: str) -> None:
         poller.zones[zone] = ZoneView(zone, worked_wall, None, False, 1, error, None)
-        poller.begin(("zone-error", zone), provider_error=error)
+        poller.fire(("zone-error", zone), provider_error=error)
 
     start_time = poller.mono
     fail("example.org", start_time, "error 1")
     poller.wait(300)
-    poller.begin(("zone-errors", "zones"), provider_error="error 1")
+    poller.fire(("zone-errors", "zones"), provider_error="error 1")
     for index in range(count):
         fail(f"zone{index}", poller.mono if has_worked else start_time, error)
     assert poller.wait(300) == sent
 
 
 def test_unexplained_blocked_failover_is_sent_again_once_its_cause_is_known(poller) -> None:
-    poller.begin(BLOCKED)
+    poller.fire(FAILOVER_BLOCKED)
     poller.wait(30)
-    poller.begin(ZONE, provider_error="timeout")
-    poller.begin(BLOCKED, causes=(ZONE,))
+    poller.fire(ZONE, provider_error="timeout")
+    poller.fire(FAILOVER_BLOCKED, causes=(ZONE,))
     poller.wait(300)
     first, second = poller.messages
     assert first.incident.id == second.incident.id
@@ -354,11 +354,11 @@ def test_unexplained_blocked_failover_is_sent_again_once_its_cause_is_known(poll
 
 def test_page_for_a_blocked_failover_does_not_wait_for_its_obstacle(poller: IncidentPoller) -> None:
     paused = ("paused", "everything")
-    poller.begin(paused, severity="warning")
+    poller.fire(paused, severity="warning")
     poller.wait(WARNING_S)
-    poller.begin(BLOCKED, causes=(paused,))
+    poller.fire(FAILOVER_BLOCKED, causes=(paused,))
     assert poller.wait(300) == ["firing www: failover-blocked"]
-    poller.end(BLOCKED)
+    poller.resolve(FAILOVER_BLOCKED)
     assert poller.wait(300) == ["resolved www: failover-blocked"]
 
 
@@ -366,44 +366,44 @@ def test_names_blocked_later_share_a_page_whichever_has_the_obstacle(
     poller: IncidentPoller,
 ) -> None:
     later = [("failover-blocked", name) for name in ("api", "shop")]
-    poller.begin(BLOCKED)
-    poller.begin(SILENT, severity="warning", part_of="www")
+    poller.fire(FAILOVER_BLOCKED)
+    poller.fire(AGENT_SILENT, severity="warning", part_of="www")
     assert poller.wait(20) == ["firing www: failover-blocked"]
-    poller.rows.clear()
+    poller.alerts.clear()
     poller.wait(30)
-    poller.begin(*later)
-    poller.begin(SILENT, severity="warning", part_of="api")
+    poller.fire(*later)
+    poller.fire(AGENT_SILENT, severity="warning", part_of="api")
     poller.wait(CRITICAL_S)
     assert [(alert.kind, alert.subject) for alert in poller.messages[-1].alerts] == later
 
 
 def test_state_store_and_its_cause_are_one_problem(poller: IncidentPoller) -> None:
-    poller.begin(("kubernetes", "dns/dnslb"))
-    poller.begin(("kubernetes-state", "dns/dnslb"), causes=(("kubernetes", "dns/dnslb"),))
-    poller.begin(("state-store", "state"), causes=(("kubernetes-state", ""),))
+    poller.fire(("kubernetes", "dns/dnslb"))
+    poller.fire(("kubernetes-state", "dns/dnslb"), causes=(("kubernetes", "dns/dnslb"),))
+    poller.fire(("state-store", "state"), causes=(("kubernetes-state", ""),))
     assert poller.wait(30) == ["firing dns/dnslb: kubernetes"]
 
 
 def test_delayed_notification_names_alerts_that_have_just_ended(poller: IncidentPoller) -> None:
-    poller.broken = True
-    poller.begin(DOWN)
+    poller.delivery_fails = True
+    poller.fire(ALL_DOWN)
     poller.wait(CRITICAL_S)
-    poller.end(DOWN)
+    poller.resolve(ALL_DOWN)
     poller.wait(10)
-    poller.broken = False
+    poller.delivery_fails = False
     assert poller.wait(RESOLVE_S) == ["firing www: all-down", "resolved www: all-down"]
     assert [alert.subject for alert in poller.messages[0].alerts] == ["www"]
 
 
 @pytest.mark.parametrize("delay_s", [10, 2 * RESOLVE_S])
 def test_delayed_notification_names_an_ended_alert_beside_firing_ones(poller, delay_s) -> None:
-    poller.broken, poller.remind_s = True, 600
-    poller.begin(ZONE, DOWN)
+    poller.delivery_fails, poller.remind_s = True, 600
+    poller.fire(ZONE, ALL_DOWN)
     poller.wait(CRITICAL_S)
-    poller.end(DOWN)
+    poller.resolve(ALL_DOWN)
     ended = f"www: all-down (as of {format_time(poller.now.wall)})"
     poller.wait(delay_s)
-    poller.broken = False
+    poller.delivery_fails = False
     poller.wait(700)
     page, reminder = (
         [alert.sentence for alert in notification.alerts] for notification in poller.messages
@@ -413,31 +413,34 @@ def test_delayed_notification_names_an_ended_alert_beside_firing_ones(poller, de
 
 
 def test_delayed_page_shows_an_alert_at_the_severity_that_opened_it(poller: IncidentPoller) -> None:
-    poller.broken = True
-    poller.begin(ZONE)
+    poller.delivery_fails = True
+    poller.fire(ZONE)
     poller.wait(CRITICAL_S)
-    poller.begin(ZONE, severity="warning")
+    poller.fire(ZONE, severity="warning")
     poller.wait(10)
-    poller.broken = False
+    poller.delivery_fails = False
     poller.wait(1)
     assert [alert.severity for alert in poller.messages[0].alerts] == ["critical"]
 
 
 def test_next_leader_names_the_ended_alert_of_an_undelivered_title(poller: IncidentPoller) -> None:
-    poller.broken = True
-    poller.begin(DOWN, ZONE)
+    poller.delivery_fails = True
+    poller.fire(ALL_DOWN, ZONE)
     poller.wait(30)
     new_poller = IncidentPoller(poller.log.incidents)
-    new_poller.begin(ZONE)
+    new_poller.fire(ZONE)
     new_poller.wait(1)
-    assert [(alert.kind, alert.subject) for alert in new_poller.messages[0].alerts] == [ZONE, DOWN]
+    assert [(alert.kind, alert.subject) for alert in new_poller.messages[0].alerts] == [
+        ZONE,
+        ALL_DOWN,
+    ]
 
 
 def test_undelivered_incident_is_sent_by_the_next_leader_with_the_same_id(
     poller: IncidentPoller,
 ) -> None:
-    poller.broken = True
-    poller.begin(DOWN)
+    poller.delivery_fails = True
+    poller.fire(ALL_DOWN)
     poller.wait(30)
     (message,) = poller.log.due_messages(poller.now)
     new_poller = IncidentPoller(poller.log.incidents)
@@ -453,11 +456,11 @@ def test_undelivered_incident_is_sent_by_the_next_leader_with_the_same_id(
 
 
 def test_escalation_during_a_delivery_is_not_lost(poller: IncidentPoller) -> None:
-    poller.broken = True
-    poller.begin(ZONE, severity="warning")
+    poller.delivery_fails = True
+    poller.fire(ZONE, severity="warning")
     poller.wait(WARNING_S)
     (warning,) = poller.log.due_messages(poller.now)
-    poller.begin(ZONE)
+    poller.fire(ZONE)
     poller.wait(CRITICAL_S)
     poller.log.record_delivery(warning, poller.now)
     assert [
@@ -466,8 +469,8 @@ def test_escalation_during_a_delivery_is_not_lost(poller: IncidentPoller) -> Non
 
 
 def test_only_critical_incidents_are_repeated_and_only_on_request(poller: IncidentPoller) -> None:
-    poller.begin(DOWN)
-    poller.begin(SILENT, severity="warning")
+    poller.fire(ALL_DOWN)
+    poller.fire(AGENT_SILENT, severity="warning")
     assert len(poller.wait(1000)) == 2
     poller.remind_s = 600
     assert poller.wait(700) == ["firing www: all-down"] * 2
@@ -482,9 +485,9 @@ def test_only_critical_incidents_are_repeated_and_only_on_request(poller: Incide
 def test_incident_of_an_older_release_continues_and_resolves() -> None:
     problems = ((*SERVER, "critical"), (*ZONE, "critical"))
     poller = IncidentPoller([Incident("5f0c", "critical", 900.0, "no response", problems)])
-    poller.begin(SERVER, ZONE)
+    poller.fire(SERVER, ZONE)
     assert poller.wait(2 * GRACE_S) == []
-    poller.rows.clear()
+    poller.alerts.clear()
     assert poller.wait(RESOLVE_S) == ["resolved no response"]
     resolved = poller.messages[0].incident
     assert (resolved.id, resolved.title, resolved.others) == ("5f0c", "DNS server unreachable", 1)
@@ -497,10 +500,10 @@ def test_every_lasting_critical_alert_is_notified_in_random_sequences(seed: int)
     kinds, subjects = ("all-down", "zone-error"), ("a", "b", "c", "more")
     for _ in range(300):
         key = (rng.choice(kinds), rng.choice(subjects))
-        if key in poller.rows:
-            poller.end(key)
+        if key in poller.alerts:
+            poller.resolve(key)
         else:
-            poller.begin(key, severity=rng.choice(("critical", "warning")))
+            poller.fire(key, severity=rng.choice(("critical", "warning")))
             since[key] = poller.mono
         poller.wait(rng.randint(1, 20))
         notified_severities = {
@@ -509,13 +512,13 @@ def test_every_lasting_critical_alert_is_notified_in_random_sequences(seed: int)
         assert len(notified_severities) == sum(
             len(incident.problems) for incident in poller.log.incidents
         )
-        for key, alert in poller.rows.items():
+        for key, alert in poller.alerts.items():
             if alert.severity == "critical" and poller.mono - since[key] >= CRITICAL_S:
                 assert "critical" in (
                     notified_severities.get(key),
                     notified_severities.get((key[0], "more")),
                 )
-    poller.rows.clear()
+    poller.alerts.clear()
     poller.wait(RESOLVE_S)
     states = {notification.incident.id: notification.state for notification in poller.messages}
     assert set(states.values()) == {"resolved"}
@@ -523,21 +526,21 @@ def test_every_lasting_critical_alert_is_notified_in_random_sequences(seed: int)
 
 @pytest.mark.parametrize("leader_changes", [True, False])
 def test_page_that_the_receiver_missed_precedes_its_resolution(poller, leader_changes) -> None:
-    poller.broken = True
-    poller.begin(DOWN)
-    poller.begin(SILENT, severity="warning")
+    poller.delivery_fails = True
+    poller.fire(ALL_DOWN)
+    poller.fire(AGENT_SILENT, severity="warning")
     poller.wait(WARNING_S)
-    poller.rows.clear()
+    poller.alerts.clear()
     poller.wait(2 * RESOLVE_S)
     poller = IncidentPoller(poller.log.incidents) if leader_changes else poller
-    poller.broken = False
+    poller.delivery_fails = False
     assert sorted(poller.wait(5)) == [
         "firing www: all-down",
         "resolved fra-1: agent-silent",
         "resolved www: all-down",
     ]
     page = poller.messages[0]
-    assert [(alert.kind, alert.subject) for alert in page.alerts] == [DOWN]
+    assert [(alert.kind, alert.subject) for alert in page.alerts] == [ALL_DOWN]
     assert "ended before it could be delivered" in build_payload(page, "a", 0.0)["text"]
 
 
@@ -545,16 +548,16 @@ def test_page_that_the_receiver_missed_precedes_its_resolution(poller, leader_ch
 def test_blocked_failover_in_an_outage_keeps_its_page_unless_it_had_ended(
     poller, has_ended
 ) -> None:
-    poller.begin(BLOCKED)
+    poller.fire(FAILOVER_BLOCKED)
     assert poller.wait(20) == ["firing www: failover-blocked"]
     if has_ended:
-        poller.end(BLOCKED)
+        poller.resolve(FAILOVER_BLOCKED)
         poller.wait(30)
-    poller.begin(("outage", "192.0.2.1"))
-    poller.begin(("held-withdrawal", "www"), BLOCKED, part_of="192.0.2.1")
+    poller.fire(("outage", "192.0.2.1"))
+    poller.fire(("held-withdrawal", "www"), FAILOVER_BLOCKED, part_of="192.0.2.1")
     separate = ["firing 192.0.2.1: outage", "resolved www: failover-blocked"]
     assert poller.wait(300) == (separate if has_ended else ["firing www: failover-blocked"])
     assert poller.messages[1].alerts[0].kind == "outage"
-    poller.rows.clear()
+    poller.alerts.clear()
     poller.wait(RESOLVE_S)
     assert not poller.log.incidents

@@ -18,15 +18,15 @@ from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.daemon.notify.delivery import DeliveryFailure
 from dnslb.daemon.notify.hold_down import CRITICAL_S
 from dnslb.daemon.notify.incidents import GRACE_S, RESOLVE_S, Notification
-from dnslb.daemon.notify.notifier import FAILURE_KIND, TRIES_MAX, AlertNotifier, Deliver
+from dnslb.daemon.notify.notifier import DELIVERY_ATTEMPTS_MAX, FAILURE_KIND, AlertNotifier, Deliver
 from dnslb.errors import StoreError
 from dnslb.model.state.stored_state import StateChange, StoredState
 from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
-from tests.daemon.sample_data import no_status
+from tests.daemon.sample_data import empty_status
 
 CONFIG = NotifyConfig(command=("notify",))
-DOWN, NO_LEADER = ("all-down", "www"), ("raft-no-leader", "n1")
+ALL_DOWN, NO_LEADER = ("all-down", "www"), ("raft-no-leader", "n1")
 LEASE = ("kubernetes", "dns/dnslb")
 
 
@@ -34,14 +34,14 @@ class Store:
     def __init__(self) -> None:
         self.state = StoredState()
         self.error: str | None = None
-        self.takes_s = 0.0
+        self.delay_s = 0.0
 
     async def read(self) -> StoredState:
         await trio.lowlevel.checkpoint()
         return self.state
 
     async def propose(self, changes: tuple[StateChange, ...]) -> StoredState:
-        await trio.sleep(self.takes_s)
+        await trio.sleep(self.delay_s)
         if self.error is not None:
             raise StoreError(self.error)
         for change in changes:
@@ -57,24 +57,24 @@ class Member:
     def __init__(
         self, store: Store, own_store: Store, leads: bool, config: NotifyConfig | None
     ) -> None:
-        self.leads = leads
+        self.is_leader = leads
         self.term = 1
-        self.takes_s = 0.0
+        self.delay_s = 0.0
         self.attempts: list[Notification] = []
         self.error: str | None = None
         self.retry_after_s = 0.0
         self.notifications: list[str] = []
         clock = FakeClock()
-        self.status = Watchable(no_status())
-        self.alerts = ActiveAlerts(lambda: clock.now().wall, self._show)
+        self.status = Watchable(empty_status())
+        self.alerts = ActiveAlerts(lambda: clock.now().wall, self._publish_status)
         coordinator = Coordinator(None, store, None, SimpleNamespace(view=lambda: self))
-        coordinator.own_alerts = frozenset({NO_LEADER[0]})
+        coordinator.local_alert_kinds = frozenset({NO_LEADER[0]})
         self.notifier = AlertNotifier(
             SimpleNamespace(notify=config, instance_id="n1", owner_id="example"),
             clock,
             self.status,
             coordinator,
-            is_leader=lambda: self.leads,
+            is_leader=lambda: self.is_leader,
             own_store=own_store,
             alerts=self.alerts,
             record_event=lambda kind, message, **fields: None,
@@ -82,7 +82,7 @@ class Member:
         )
         self.notifier.incidents.use_stored(store.state.incidents)
 
-    def _show(self) -> None:
+    def _publish_status(self) -> None:
         self.status.set(self.alerts.merge_into(replace(self.status.value, attention=())))
 
     async def _make_delivery(self, config: NotifyConfig, instance_id: str) -> Deliver:
@@ -91,7 +91,7 @@ class Member:
 
     async def _deliver(self, message: Notification, wall: float) -> DeliveryFailure | None:
         self.attempts.append(message)
-        await trio.sleep(self.takes_s)
+        await trio.sleep(self.delay_s)
         if self.error is not None:
             return DeliveryFailure(self.error, self.retry_after_s)
         self.notifications.append(f"{message.state} {message.incident.summary}")
@@ -101,13 +101,13 @@ class Member:
     def series(self) -> list[tuple[str, ...]]:
         return list(incident_series(self.notifier.incidents.open_incidents()))
 
-    def begin(self, *keys: tuple[str, str]) -> None:
+    def fire(self, *keys: tuple[str, str]) -> None:
         for kind, subject in keys:
             self.alerts.put("critical", kind, subject, kind, "look")
 
 
 @asynccontextmanager
-async def running(
+async def running_member(
     store: Store, own_store: Store, leads: bool = True, config: NotifyConfig | None = CONFIG
 ) -> AsyncIterator[Member]:
     member = Member(store, own_store, leads, config)
@@ -119,18 +119,18 @@ async def running(
 
 async def test_new_leader_does_not_repeat_notifications(autojump_clock: MockClock) -> None:
     store, own_store = Store(), Store()
-    async with running(store, own_store) as first:
-        first.begin(DOWN)
+    async with running_member(store, own_store) as first:
+        first.fire(ALL_DOWN)
         await trio.sleep(2 * CRITICAL_S)
         assert first.notifications == ["firing all-down"]
-    async with running(store, own_store, leads=False) as second:
-        second.begin(DOWN, ("all-down", "api"))
+    async with running_member(store, own_store, leads=False) as second:
+        second.fire(ALL_DOWN, ("all-down", "api"))
         await trio.sleep(2 * CRITICAL_S)
         assert second.notifications == []
-        second.leads = True
+        second.is_leader = True
         await trio.sleep(2 * CRITICAL_S)
         assert second.notifications == ["firing all-down"]
-        second.alerts.clear(*DOWN)
+        second.alerts.clear(*ALL_DOWN)
         await trio.sleep(GRACE_S + RESOLVE_S)
         assert second.notifications[1:] == ["resolved all-down"]
 
@@ -139,11 +139,11 @@ async def test_each_member_notifies_once_about_missing_leader(autojump_clock: Mo
     store, own_store = Store(), Store()
     store.error = "no leader"
     for expected in ["firing raft-no-leader"], []:
-        async with running(store, own_store, leads=False) as member:
-            member.begin(DOWN, NO_LEADER)
+        async with running_member(store, own_store, leads=False) as member:
+            member.fire(ALL_DOWN, NO_LEADER)
             await trio.sleep(GRACE_S)
             assert member.notifications == expected
-    async with running(store, own_store) as member:
+    async with running_member(store, own_store) as member:
         await trio.sleep(GRACE_S + RESOLVE_S)
         assert member.notifications == ["resolved raft-no-leader"]
 
@@ -151,29 +151,29 @@ async def test_each_member_notifies_once_about_missing_leader(autojump_clock: Mo
 async def test_failing_receiver_raises_alert_until_delivery_succeeds(
     autojump_clock: MockClock,
 ) -> None:
-    async with running(Store(), Store()) as member:
+    async with running_member(Store(), Store()) as member:
         member.error = "the command notify failed (1)"
-        member.begin(DOWN)
+        member.fire(ALL_DOWN)
         await trio.sleep(1000)
         (alert,) = (alert for alert in member.status.value.attention if alert.kind == FAILURE_KIND)
         assert alert.sentence.endswith("the command notify failed (1)")
-        assert [labels[3] for labels in member.series] == [DOWN[0], FAILURE_KIND]
+        assert [labels[3] for labels in member.series] == [ALL_DOWN[0], FAILURE_KIND]
         member.error = None
         await trio.sleep(17)
         assert member.notifications == ["firing all-down"]
-        assert {alert.kind for alert in member.status.value.attention} == {DOWN[0]}
+        assert {alert.kind for alert in member.status.value.attention} == {ALL_DOWN[0]}
         await trio.sleep(2 * RESOLVE_S)
-        assert [labels[3] for labels in member.series] == [DOWN[0]]
+        assert [labels[3] for labels in member.series] == [ALL_DOWN[0]]
         member.notifier.reconfigure(None)
-        member.begin(("all-down", "api"))
+        member.fire(("all-down", "api"))
         await trio.sleep(1000)
         assert len(member.notifications) == 1
 
 
 async def test_retry_after_delays_next_delivery(autojump_clock: MockClock) -> None:
-    async with running(Store(), Store()) as member:
+    async with running_member(Store(), Store()) as member:
         member.error, member.retry_after_s = "returned HTTP 429", 200.0
-        member.begin(DOWN)
+        member.fire(ALL_DOWN)
         await trio.sleep(2 * CRITICAL_S)
         member.error = None
         await trio.sleep(150)
@@ -185,7 +185,7 @@ async def test_retry_after_delays_next_delivery(autojump_clock: MockClock) -> No
 async def test_internal_error_raises_alert_without_stopping_daemon(
     autojump_clock: MockClock,
 ) -> None:
-    async with running(Store(), Store()) as member:
+    async with running_member(Store(), Store()) as member:
         member.notifier.incidents.use_stored(None)
         await trio.sleep(10)
         assert [alert.kind for alert in member.status.value.attention] == [FAILURE_KIND]
@@ -196,31 +196,38 @@ async def test_series_keeps_its_labels_on_every_member_until_the_incident_resolv
     autojump_clock: MockClock, config: NotifyConfig | None
 ) -> None:
     store = Store()
-    async with running(store, Store(), config=config) as first:
-        first.begin(DOWN)
+    async with running_member(store, Store(), config=config) as first:
+        first.fire(ALL_DOWN)
         await trio.sleep(CRITICAL_S - 2)
         assert first.series == []
         await trio.sleep(4)
         (labels,) = first.series
-        assert labels[1:] == ("cluster", "critical", DOWN[0], "all endpoints down", "www", DOWN[0])
-    async with running(store, Store(), leads=False, config=config) as second:
+        assert labels[1:] == (
+            "cluster",
+            "critical",
+            ALL_DOWN[0],
+            "all endpoints down",
+            "www",
+            ALL_DOWN[0],
+        )
+    async with running_member(store, Store(), leads=False, config=config) as second:
         assert second.series == [labels]
-        second.leads = True
-        second.alerts.put("critical", *DOWN, "other words", "look")
+        second.is_leader = True
+        second.alerts.put("critical", *ALL_DOWN, "other words", "look")
         await trio.sleep(2 * GRACE_S)
         assert second.series == [labels]
-        second.alerts.clear(*DOWN)
+        second.alerts.clear(*ALL_DOWN)
         await trio.sleep(RESOLVE_S + 2)
         assert second.series == []
         assert store.state.incidents == ()
 
 
 async def test_slow_receiver_does_not_delay_incidents(autojump_clock: MockClock) -> None:
-    async with running(Store(), Store()) as member:
-        member.takes_s = 30.0
-        member.begin(DOWN)
+    async with running_member(Store(), Store()) as member:
+        member.delay_s = 30.0
+        member.fire(ALL_DOWN)
         await trio.sleep(CRITICAL_S + 2)
-        member.begin(("all-down", "api"))
+        member.fire(("all-down", "api"))
         await trio.sleep(CRITICAL_S + 2)
         member.alerts.clear("all-down", "api")
         assert len(member.series) == 2
@@ -230,10 +237,10 @@ async def test_slow_receiver_does_not_delay_incidents(autojump_clock: MockClock)
 
 async def test_hanging_store_does_not_delay_notifications(autojump_clock: MockClock) -> None:
     store = Store()
-    store.takes_s = 1000.0
-    async with running(store, Store()) as member:
+    store.delay_s = 1000.0
+    async with running_member(store, Store()) as member:
         for count, name in enumerate(("www", "api"), 1):
-            member.begin(("all-down", name))
+            member.fire(("all-down", name))
             await trio.sleep(CRITICAL_S + 2)
             assert len(member.notifications) == count
 
@@ -241,8 +248,8 @@ async def test_hanging_store_does_not_delay_notifications(autojump_clock: MockCl
 async def test_failed_store_is_retried(autojump_clock: MockClock) -> None:
     store = Store()
     store.error = "disk full"
-    async with running(store, Store()) as member:
-        member.begin(DOWN)
+    async with running_member(store, Store()) as member:
+        member.fire(ALL_DOWN)
         await trio.sleep(60)
         store.error = None
         await trio.sleep(12)
@@ -254,18 +261,19 @@ async def test_rejected_resolution_is_given_up_and_delays_no_page(
     autojump_clock: MockClock,
 ) -> None:
     store = Store()
-    async with running(store, Store()) as member:
-        member.begin(DOWN)
+    async with running_member(store, Store()) as member:
+        member.fire(ALL_DOWN)
         await trio.sleep(GRACE_S)
         member.error = "returned HTTP 400"
-        member.alerts.clear(*DOWN)
+        member.alerts.clear(*ALL_DOWN)
         await trio.sleep(1000)
-        member.begin(("all-down", "api"))
+        member.fire(("all-down", "api"))
         await trio.sleep(CRITICAL_S + 2)
         assert "firing" in [notification.state for notification in member.attempts[-2:]]
-        await trio.sleep(TRIES_MAX * 300)
+        await trio.sleep(DELIVERY_ATTEMPTS_MAX * 300)
         assert (
-            sum(notification.state == "resolved" for notification in member.attempts) == TRIES_MAX
+            sum(notification.state == "resolved" for notification in member.attempts)
+            == DELIVERY_ATTEMPTS_MAX
         )
         assert [incident.subject for incident in store.state.incidents] == ["api"]
 
@@ -273,11 +281,11 @@ async def test_rejected_resolution_is_given_up_and_delays_no_page(
 async def test_alert_is_notified_although_the_leader_keeps_changing(
     autojump_clock: MockClock,
 ) -> None:
-    async with running(Store(), Store()) as member:
-        member.begin(DOWN)
+    async with running_member(Store(), Store()) as member:
+        member.fire(ALL_DOWN)
         for _ in range(8):
             await trio.sleep(4)
-            member.leads = not member.leads
+            member.is_leader = not member.is_leader
         assert member.notifications == ["firing all-down"]
 
 
@@ -285,8 +293,8 @@ async def test_alert_is_notified_although_the_leader_keeps_changing(
 async def test_impact_is_qualified_unless_the_leader_sends_it(
     autojump_clock: MockClock, leads: bool
 ) -> None:
-    async with running(Store(), Store(), leads=leads) as member:
-        member.begin(DOWN if leads else LEASE)
+    async with running_member(Store(), Store(), leads=leads) as member:
+        member.fire(ALL_DOWN if leads else LEASE)
         await trio.sleep(CRITICAL_S + 2)
     (message,) = member.attempts
     assert message.impact.startswith("none known: ")
@@ -294,8 +302,8 @@ async def test_impact_is_qualified_unless_the_leader_sends_it(
 
 
 async def test_fenced_out_instance_notifies_without_the_lease(autojump_clock: MockClock) -> None:
-    async with running(Store(), Store(), leads=False) as member:
-        member.begin(("resigned", "dnslb"))
+    async with running_member(Store(), Store(), leads=False) as member:
+        member.fire(("resigned", "dnslb"))
         await trio.sleep(CRITICAL_S + 2)
         assert member.notifications == ["firing resigned"]
 
@@ -305,18 +313,18 @@ async def test_replicas_share_one_incident_which_only_the_leader_resolves(
 ) -> None:
     store = Store()
     async with (
-        running(store, Store(), leads=False) as first,
-        running(store, Store(), leads=False) as second,
+        running_member(store, Store(), leads=False) as first,
+        running_member(store, Store(), leads=False) as second,
     ):
         await trio.sleep(GRACE_S)
         for term in (1, 2):
-            first.leads = False
+            first.is_leader = False
             for member in (first, second):
                 member.term = term
-                member.begin(LEASE)
+                member.fire(LEASE)
                 await trio.sleep(CRITICAL_S + 2)
             assert first.attempts[-1].incident.id == second.attempts[-1].incident.id
-            first.leads = True
+            first.is_leader = True
             for member in (first, second):
                 member.alerts.clear(*LEASE)
             for _ in range(13):
@@ -331,8 +339,8 @@ async def test_replicas_share_one_incident_which_only_the_leader_resolves(
 async def test_replica_that_is_still_cut_off_pages_again_after_the_leader_resolves(
     autojump_clock: MockClock,
 ) -> None:
-    async with running(Store(), Store(), leads=False) as member:
-        member.begin(LEASE)
+    async with running_member(Store(), Store(), leads=False) as member:
+        member.fire(LEASE)
         await trio.sleep(CRITICAL_S + 2)
         for known in (member.notifier.incidents.own.incidents, ()):
             member.notifier.incidents.use_stored(known)
@@ -344,14 +352,14 @@ async def test_page_stays_open_while_replicas_restart_during_an_api_outage(
     autojump_clock: MockClock,
 ) -> None:
     store = Store()
-    async with running(store, Store(), leads=False) as first:
-        first.begin(LEASE)
+    async with running_member(store, Store(), leads=False) as first:
+        first.fire(LEASE)
         await trio.sleep(CRITICAL_S + 2)
         first.notifier.stop()
         await first.notifier.resolve_orphans()
-    async with running(store, Store(), leads=False) as second:
+    async with running_member(store, Store(), leads=False) as second:
         second.term = None  # It has never read the Lease.
-        second.begin(LEASE)
+        second.fire(LEASE)
         await trio.sleep(GRACE_S)
         second.alerts.clear(*LEASE)
         await trio.sleep(RESOLVE_S + 3)
@@ -363,8 +371,8 @@ async def test_page_stays_open_while_replicas_restart_during_an_api_outage(
 async def test_fenced_out_replica_resolves_its_page_when_it_stops(
     autojump_clock: MockClock,
 ) -> None:
-    async with running(Store(), Store(), leads=False) as member:
-        member.begin(("resigned", "dnslb"))
+    async with running_member(Store(), Store(), leads=False) as member:
+        member.fire(("resigned", "dnslb"))
         await trio.sleep(CRITICAL_S + 2)
         member.notifier.stop()
         await member.notifier.resolve_orphans()
@@ -376,15 +384,15 @@ async def test_incident_resolves_once_after_its_pod_is_replaced(
     autojump_clock: MockClock, regains_lease: bool
 ) -> None:
     store = Store()
-    async with running(store, Store(), leads=False) as first:
-        first.begin(LEASE)
+    async with running_member(store, Store(), leads=False) as first:
+        first.fire(LEASE)
         await trio.sleep(CRITICAL_S + 2)
         first.alerts.clear(*LEASE)
-        first.leads = regains_lease
+        first.is_leader = regains_lease
         await trio.sleep(2)
         first.notifier.stop()
         await first.notifier.resolve_orphans()
-    async with running(store, Store()) as second:
+    async with running_member(store, Store()) as second:
         await trio.sleep(GRACE_S + 3)
     assert first.notifications + second.notifications == [
         "firing kubernetes",
@@ -394,16 +402,18 @@ async def test_incident_resolves_once_after_its_pod_is_replaced(
     assert bool(second.notifications) == regains_lease
 
 
-@pytest.mark.parametrize(("fails_for_s", "message_count"), [(3000, 2), (3 * TRIES_MAX * 300, 0)])
+@pytest.mark.parametrize(
+    ("fails_for_s", "message_count"), [(3000, 2), (3 * DELIVERY_ATTEMPTS_MAX * 300, 0)]
+)
 async def test_page_of_an_ended_incident_is_retried_for_a_limited_time(
     autojump_clock: MockClock, fails_for_s: float, message_count: int
 ) -> None:
     store = Store()
-    async with running(store, Store()) as member:
+    async with running_member(store, Store()) as member:
         member.error = "returned HTTP 503"
-        member.begin(DOWN)
-        await trio.sleep(TRIES_MAX * 20)
-        member.alerts.clear(*DOWN)
+        member.fire(ALL_DOWN)
+        await trio.sleep(DELIVERY_ATTEMPTS_MAX * 20)
+        member.alerts.clear(*ALL_DOWN)
         await trio.sleep(fails_for_s)
         member.error = None
         await trio.sleep(310)

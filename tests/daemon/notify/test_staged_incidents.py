@@ -31,7 +31,7 @@ class NotifyingController:
         self.failovers = FailoverLog()
         self.events = []
 
-    def wait(self, seconds, delivers=True):
+    def collect_incidents(self, seconds, delivers=True):
         """Return the state and title of each incident's message within ``seconds``."""
         sim, messages = self.sim, []
         for second in range(round(seconds)):
@@ -59,7 +59,7 @@ class NotifyingController:
         return messages
 
 
-def at(site, address):
+def site_endpoint(site, address):
     return replace(endpoint(f"tcp://{address}:80"), site=site)
 
 
@@ -69,69 +69,76 @@ def test_failures_of_other_servers_do_not_join_an_outage_by_timing():
     )
     for address in (A, C):  # These chain the third failure to the first.
         notifier.sim.vote_all({address: "down"})
-        messages = notifier.wait(7)
+        messages = notifier.collect_incidents(7)
     assert messages == [f"firing outage ({WWW})"]
     notifier.sim.vote_all({B: "down"})
-    assert notifier.wait(10) == [f"firing outage ({API})"]
+    assert notifier.collect_incidents(10) == [f"firing outage ({API})"]
     notifier.sim.vote_all({A: "up"})
-    assert notifier.wait(RESOLVE_S + 10) == [f"resolved outage ({WWW})"]
+    assert notifier.collect_incidents(RESOLVE_S + 10) == [f"resolved outage ({WWW})"]
 
 
 @pytest.mark.parametrize("vote", ["up", "down"])
 def test_override_that_takes_a_name_down_pages_during_another_outage(vote):
     notifier = NotifyingController(balancer(API, A), balancer(WWW, A, B))
     notifier.sim.vote_all({A: "down"})
-    assert notifier.wait(30) == [f"firing outage ({API})"]
+    assert notifier.collect_incidents(30) == [f"firing outage ({API})"]
     assert notifier.sim.command("force-down", B, insist=True).ok
-    assert notifier.wait(2) == []
+    assert notifier.collect_incidents(2) == []
     notifier.sim.vote_all({B: vote})
-    assert notifier.wait(10) == [f"firing outage ({WWW})"]
+    assert notifier.collect_incidents(10) == [f"firing outage ({WWW})"]
 
 
 def test_failed_address_still_belongs_to_its_site_once_it_is_drained():
     notifier = NotifyingController(
-        balancer(API, at("fra", A)), balancer(WWW, at("fra", A), at("fra", B))
+        balancer(API, site_endpoint("fra", A)),
+        balancer(WWW, site_endpoint("fra", A), site_endpoint("fra", B)),
     )
     notifier.sim.vote_all({A: "down"})
-    assert notifier.wait(10) == [f"firing outage ({API})"]
+    assert notifier.collect_incidents(10) == [f"firing outage ({API})"]
     assert notifier.sim.command("drain", A, lb=WWW).ok
     notifier.sim.vote_all({B: "down"})
-    assert notifier.wait(30) == []
+    assert notifier.collect_incidents(30) == []
 
 
 @pytest.mark.parametrize("site", ["", "fra"])
 def test_wider_failure_after_a_brief_recovery_pages_for_the_further_names(site):
     notifier = NotifyingController(
-        balancer(API, at(site, A)), balancer(WWW, at(site, A), at(site, B))
+        balancer(API, site_endpoint(site, A)),
+        balancer(WWW, site_endpoint(site, A), site_endpoint(site, B)),
     )
     notifier.sim.vote_all({A: "down"})
-    assert notifier.wait(30) == [f"firing outage ({API})"]
+    assert notifier.collect_incidents(30) == [f"firing outage ({API})"]
     notifier.sim.vote_all({A: "up"})
-    assert notifier.wait(30) == []
+    assert notifier.collect_incidents(30) == []
     notifier.sim.vote_all({A: "down", B: "down"})
-    assert notifier.wait(12) == [f"firing outage ({WWW})"]
+    assert notifier.collect_incidents(12) == [f"firing outage ({WWW})"]
 
 
 @pytest.mark.parametrize("site", ["", "fra"])
 def test_failure_during_a_leader_change_does_not_join_a_stored_outage(site):
     # This name's warning joins the incident, and stays the same when more servers fail.
-    shop = balancer("shop.example.org", at(site, A), at(site, "[2001:db8::1]"), "2001:db8::2")
-    www = balancer(WWW, at(site, "[2001:db8::1]"))
-    notifier = NotifyingController(balancer(API, at(site, A)), www, shop)
+    shop = balancer(
+        "shop.example.org",
+        site_endpoint(site, A),
+        site_endpoint(site, "[2001:db8::1]"),
+        "2001:db8::2",
+    )
+    www = balancer(WWW, site_endpoint(site, "[2001:db8::1]"))
+    notifier = NotifyingController(balancer(API, site_endpoint(site, A)), www, shop)
     notifier.sim.vote_all({A: "down"})
-    assert notifier.wait(10) == [f"firing outage ({API})"]
+    assert notifier.collect_incidents(10) == [f"firing outage ({API})"]
     notifier.sim.vote_all({"2001:db8::1": "down"})
     notifier.sim.wait(1)
     notifier.log = IncidentLog(notifier.log.incidents, notifier.sim.now)
-    assert notifier.wait(12) == [f"firing outage ({WWW})"]
+    assert notifier.collect_incidents(12) == [f"firing outage ({WWW})"]
 
 
 def test_delayed_page_names_an_outage_that_has_become_a_warning():
-    notifier = NotifyingController(balancer(WWW, at("fra", A), at("ams", B)))
+    notifier = NotifyingController(balancer(WWW, site_endpoint("fra", A), site_endpoint("ams", B)))
     notifier.sim.vote_all({A: "down", B: "down"})
-    notifier.wait(20, delivers=False)
+    notifier.collect_incidents(20, delivers=False)
     notifier.sim.vote_all({B: "up"})
-    notifier.wait(20, delivers=False)
+    notifier.collect_incidents(20, delivers=False)
     (message,) = notifier.log.due_messages(notifier.sim.now)
     assert message.alerts[0].severity == "critical"
     assert message.alerts[0].sentence.startswith(f"{WWW} is down")
@@ -140,55 +147,59 @@ def test_delayed_page_names_an_outage_that_has_become_a_warning():
 def test_site_that_fails_gradually_is_one_incident():
     addresses = (A, B, C, D)
     notifier = NotifyingController(
-        *(balancer(f"n{i}.example.org", at("fra", a)) for i, a in enumerate(addresses))
+        *(balancer(f"n{i}.example.org", site_endpoint("fra", a)) for i, a in enumerate(addresses))
     )
     messages = []
     for address in addresses:
         notifier.sim.vote_all({address: "down"})
-        messages += notifier.wait(7)
-    messages += notifier.wait(70)
+        messages += notifier.collect_incidents(7)
+    messages += notifier.collect_incidents(70)
     notifier.sim.vote_all("up")
     title = "outage (n0.example.org and n1.example.org)"
-    assert messages + notifier.wait(RESOLVE_S + 10) == [f"firing {title}", f"resolved {title}"]
+    assert messages + notifier.collect_incidents(RESOLVE_S + 10) == [
+        f"firing {title}",
+        f"resolved {title}",
+    ]
 
 
 def test_page_does_not_wait_for_a_site_that_failed_earlier():
     notifier = NotifyingController(
-        balancer(WWW, at("fra", A), at("ams", B)), balancer(API, at("ams", C))
+        balancer(WWW, site_endpoint("fra", A), site_endpoint("ams", B)),
+        balancer(API, site_endpoint("ams", C)),
     )
     notifier.sim.vote_all({A: "down"})
-    assert notifier.wait(70) == [f"firing endpoint failure ({A} in {WWW})"]
+    assert notifier.collect_incidents(70) == [f"firing endpoint failure ({A} in {WWW})"]
     notifier.sim.vote_all({B: "down"})
-    assert notifier.wait(70) == [f"firing outage ({WWW})"]
+    assert notifier.collect_incidents(70) == [f"firing outage ({WWW})"]
     notifier.sim.vote_all({B: "up"})
-    assert notifier.wait(RESOLVE_S + 10) == [f"resolved outage ({WWW})"]
+    assert notifier.collect_incidents(RESOLVE_S + 10) == [f"resolved outage ({WWW})"]
 
 
 def test_new_outage_pages_while_more_names_are_down_than_are_listed():
     lbs = [balancer(f"n{i:03}.example.org", A if i < 120 else B) for i in range(150)]
     notifier = NotifyingController(*lbs, balancer(WWW, C))
     notifier.sim.vote_all({A: "down", B: "down"})
-    assert notifier.wait(30) == ["firing outage (n000.example.org and other names)"]
+    assert notifier.collect_incidents(30) == ["firing outage (n000.example.org and other names)"]
     notifier.sim.vote_all({C: "down"})
-    assert notifier.wait(10) == [f"firing outage ({WWW})"]
+    assert notifier.collect_incidents(10) == [f"firing outage ({WWW})"]
     notifier.sim.vote_all({C: "up"})
-    assert notifier.wait(RESOLVE_S + 10) == [f"resolved outage ({WWW})"]
+    assert notifier.collect_incidents(RESOLVE_S + 10) == [f"resolved outage ({WWW})"]
     notifier.sim.vote_all({A: "up"})
-    assert notifier.wait(RESOLVE_S + 10) == []
+    assert notifier.collect_incidents(RESOLVE_S + 10) == []
 
 
 def test_title_of_an_outage_omits_a_name_that_only_has_a_held_withdrawal():
     held_lb = balancer(API, A, B, C, max_withdraw=0.0)
     notifier = NotifyingController(held_lb, balancer(WWW, A), guard=GuardSettings(1.0))
     notifier.sim.vote_all({A: "down"})
-    assert notifier.wait(70) == [f"firing outage ({WWW})"]
+    assert notifier.collect_incidents(70) == [f"firing outage ({WWW})"]
 
 
 def test_title_omits_a_name_whose_withdrawal_is_not_held():
     held_lb = balancer(WWW, A, B, C, max_withdraw=0.0)
     notifier = NotifyingController(held_lb, balancer(API, A, B, C, D), guard=GuardSettings(1.0))
     notifier.sim.vote_all({A: "down"})
-    assert notifier.wait(70) == [f"firing withdrawal held ({WWW})"]
+    assert notifier.collect_incidents(70) == [f"firing withdrawal held ({WWW})"]
 
 
 @pytest.mark.parametrize("kind", ["temporary", "refused"])
@@ -196,12 +207,12 @@ def test_provider_error_and_the_failovers_that_it_blocks_are_one_incident(kind):
     notifier = NotifyingController(balancer(WWW, A, B), balancer(API, C, D))
     notifier.sim.refuse_writes(Failure(kind, "the server is busy"))
     notifier.sim.vote_all({A: "down"})
-    assert notifier.wait(70) == ["firing zone error (example.org)"]
+    assert notifier.collect_incidents(70) == ["firing zone error (example.org)"]
     notifier.sim.vote_all({C: "down"})
-    assert notifier.wait(70) == []
+    assert notifier.collect_incidents(70) == []
     notifier.sim.refuse_writes(None)
     notifier.sim.command("sync")
-    assert notifier.wait(RESOLVE_S + 10) == ["resolved zone error (example.org)"]
+    assert notifier.collect_incidents(RESOLVE_S + 10) == ["resolved zone error (example.org)"]
 
 
 def test_broken_staging_zone_does_not_hide_a_later_failure_of_another_zone(monkeypatch):
@@ -216,15 +227,15 @@ def test_broken_staging_zone_does_not_hide_a_later_failure_of_another_zone(monke
 
     monkeypatch.setattr(sim, "_read", read_unless_broken)
     sim.command("sync")
-    assert notifier.wait(90) == ["firing zone error (staging.test)"]
+    assert notifier.collect_incidents(90) == ["firing zone error (staging.test)"]
     sim.command("sync")
-    notifier.wait(5)
+    notifier.collect_incidents(5)
     broken.add("example.org")
     sim.command("sync")
-    assert notifier.wait(30) == ["firing zone error (example.org)"]
+    assert notifier.collect_incidents(30) == ["firing zone error (example.org)"]
     broken.remove("example.org")
     sim.command("sync")
-    assert notifier.wait(RESOLVE_S + 10) == ["resolved zone error (example.org)"]
+    assert notifier.collect_incidents(RESOLVE_S + 10) == ["resolved zone error (example.org)"]
 
 
 def test_failover_and_recovery_are_reported_but_not_drains_or_new_endpoints():
@@ -267,7 +278,7 @@ def test_new_leader_reports_the_recovery_but_not_the_earlier_failover():
 def test_removal_that_takes_a_name_down_pages_during_another_outage(restarts):
     notifier = NotifyingController(balancer(API, A), balancer(WWW, A, B))
     notifier.sim.vote_all({A: "down"})
-    assert notifier.wait(30) == [f"firing outage ({API})"]
+    assert notifier.collect_incidents(30) == [f"firing outage ({API})"]
     without_b = (balancer(API, A), balancer(WWW, A))
     if restarts:
         stored, notifier = notifier.log.incidents, NotifyingController(*without_b)
@@ -276,4 +287,4 @@ def test_removal_that_takes_a_name_down_pages_during_another_outage(restarts):
     else:
         notifier.sim.feed(SettingsChanged(settings(*without_b)))
         notifier.sim.vote_all({A: "down"})
-    assert notifier.wait(15) == [f"firing outage ({WWW})"]
+    assert notifier.collect_incidents(15) == [f"firing outage ({WWW})"]

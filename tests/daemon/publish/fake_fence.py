@@ -13,24 +13,24 @@ class FakeFence:
     """A fence with one marker."""
 
     def __init__(self, held: FencingToken | None) -> None:
-        self.held = held
-        self.reads = 0
+        self.marker = held
+        self.read_count = 0
         self.told: list[object] = []
 
     async def read(self, zone: str) -> FencingToken | None:
         await trio.lowlevel.checkpoint()
-        self.reads += 1
-        return self.held
+        self.read_count += 1
+        return self.marker
 
     async def take(
         self, zone: str, token: FencingToken, how: Takeover = Takeover()
     ) -> tuple[str, ...]:
         await trio.lowlevel.checkpoint()
-        self.held = token
+        self.marker = token
         self.told.append(how.previous_owner)
         return ()
 
     async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:
         await trio.lowlevel.checkpoint()
-        self.held = None
+        self.marker = None
         self.told.append(only)

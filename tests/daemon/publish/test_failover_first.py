@@ -24,7 +24,7 @@ from dnslb.providers.common.call_order import (
     CURRENT_TURN,
     YIELD_S_MAX,
     JobQueue,
-    Rank,
+    JobRank,
     Turn,
 )
 from dnslb.providers.exec.command import DnsCommand
@@ -75,7 +75,7 @@ class Daemon:
 
 
 @asynccontextmanager
-async def running(suffix: str = "") -> AsyncIterator[Daemon]:
+async def running_daemon(suffix: str = "") -> AsyncIterator[Daemon]:
     script, clock, events = Script(), FakeClock(), list[Event]()
     bundle = ProviderBundle(ExecProvider(script, [ZONE, *OTHER_ZONES], "x", ownership=False))
     gate = WriteGate(clock)
@@ -95,7 +95,7 @@ def creation_plan(*labels: str, zone: str = ZONE) -> Plan:
     return Plan(zone, tuple(changes), lease().term)
 
 
-def failover(*labels: str, zone: str = ZONE) -> Plan:
+def failover_plan(*labels: str, zone: str = ZONE) -> Plan:
     return replace(creation_plan(*labels, zone=zone), is_failover=True)
 
 
@@ -113,11 +113,11 @@ async def test_failover_waits_only_for_the_call_in_flight_and_its_read_back(
     autojump_clock: MockClock, after_s: float
 ) -> None:
     backlog = creation_plan(*(f"app{index}" for index in range(30)))
-    async with running() as daemon:
+    async with running_daemon() as daemon:
         daemon.workers[ZONE].apply_nowait(backlog)
         await trio.sleep(after_s)
         call_count = len(daemon.script.calls)
-        daemon.workers[ZONE].apply_nowait(failover("www"))
+        daemon.workers[ZONE].apply_nowait(failover_plan("www"))
         await trio.sleep(60)
     *waited, own_set, _ = daemon.script.calls[call_count:]
     assert own_set == "set www"
@@ -133,11 +133,11 @@ async def test_failover_waits_only_for_the_call_in_flight_and_its_read_back(
 async def test_failover_is_not_interrupted_by_a_newer_one_that_repeats_it(
     autojump_clock: MockClock, newer: str
 ) -> None:
-    first_plan = failover("a", "b")
-    async with running() as daemon:
+    first_plan = failover_plan("a", "b")
+    async with running_daemon() as daemon:
         daemon.workers[ZONE].apply_nowait(first_plan)
         await trio.sleep(1.5)
-        daemon.workers[ZONE].apply_nowait(failover(*newer))
+        daemon.workers[ZONE].apply_nowait(failover_plan(*newer))
         await trio.sleep(60)
     assert results(daemon.outcome_of(first_plan)) == {"a": "written", "b": "written"}
 
@@ -147,7 +147,7 @@ async def test_write_ends_after_a_batch_if_it_is_outdated_or_slow(
     autojump_clock: MockClock, call_s: float
 ) -> None:
     backlog = creation_plan(*(f"app{index}" for index in range(30)))
-    async with running() as daemon:
+    async with running_daemon() as daemon:
         daemon.script.call_s = call_s
         daemon.workers[ZONE].apply_nowait(backlog)
         await trio.sleep(0.25)
@@ -160,7 +160,7 @@ async def test_write_ends_after_a_batch_if_it_is_outdated_or_slow(
 @pytest.mark.parametrize("suffix", ["", "@p"])
 async def test_each_failed_set_has_its_own_error(autojump_clock: MockClock, suffix: str) -> None:
     plan = creation_plan("bad1", "good", "bad2", zone=ZONE + suffix)
-    async with running(suffix) as daemon:
+    async with running_daemon(suffix) as daemon:
         daemon.workers[ZONE].apply_nowait(plan)
         await trio.sleep(60)
     written, *failed = daemon.outcome_of(plan).parts()
@@ -184,7 +184,7 @@ async def test_deletion_that_waits_for_a_failed_set_shares_its_failure(
         Change(new_key, None, RRset(new_key, 60, ("2001:db8::1",)), "", "health"),
     )
     plan = replace(others, changes=(*others.changes, *move))
-    async with running() as daemon:
+    async with running_daemon() as daemon:
         daemon.script.records[old_key.name] = ["192.0.2.1"]
         daemon.workers[ZONE].apply_nowait(plan)
         await trio.sleep(60)
@@ -197,12 +197,12 @@ async def test_write_that_is_cancelled_while_it_gives_way_makes_no_further_call(
     autojump_clock: MockClock,
 ) -> None:
     plan = creation_plan("a", "b")
-    async with running() as daemon:
+    async with running_daemon() as daemon:
         daemon.workers[ZONE].apply_nowait(plan)
         await trio.sleep(2.5)
-        daemon.workers[OTHER_ZONES[0]].apply_nowait(failover("www", zone=OTHER_ZONES[0]))
+        daemon.workers[OTHER_ZONES[0]].apply_nowait(failover_plan("www", zone=OTHER_ZONES[0]))
         await trio.sleep(1)
-        daemon.workers[ZONE].recall_nowait()
+        daemon.workers[ZONE].cancel_plan_nowait()
         await trio.sleep(60)
         assert results(daemon.outcome_of(plan)) == {"a": "written", "b": "gated"}
         daemon.workers[ZONE].apply_nowait(creation_plan("c"))
@@ -214,7 +214,7 @@ async def test_write_that_is_cancelled_while_it_gives_way_makes_no_further_call(
 async def test_other_zones_make_no_call_during_a_failover(
     autojump_clock: MockClock, job: str
 ) -> None:
-    async with running() as daemon:
+    async with running_daemon() as daemon:
         for zone in OTHER_ZONES:
             daemon.workers[zone].apply_nowait(creation_plan("new", zone=zone))
         await trio.sleep(0.1)
@@ -226,7 +226,7 @@ async def test_other_zones_make_no_call_during_a_failover(
             daemon.workers[ZONE].expedite_nowait()
             await trio.sleep(1.01)
             assert [type(event) for event in daemon.events] == [ZoneRead]
-        daemon.workers[ZONE].apply_nowait(failover("www"))
+        daemon.workers[ZONE].apply_nowait(failover_plan("www"))
         await trio.sleep(60)
     own_calls = [*[f"get {ZONE}"] * (3 if job == "read" else 2), "set www"]
     assert daemon.script.calls[call_count:][: len(own_calls)] == own_calls
@@ -235,9 +235,9 @@ async def test_other_zones_make_no_call_during_a_failover(
 
 async def test_other_zones_finish_while_failovers_never_end(autojump_clock: MockClock) -> None:
     plan = creation_plan("new", zone=OTHER_ZONES[0])
-    async with running() as daemon:
+    async with running_daemon() as daemon:
         for index in range(int(YIELD_S_MAX) + 5):
-            daemon.workers[ZONE].apply_nowait(failover(f"flapping{index}"))
+            daemon.workers[ZONE].apply_nowait(failover_plan(f"flapping{index}"))
             await trio.sleep(1)
             if index == 0:
                 daemon.workers[OTHER_ZONES[0]].apply_nowait(plan)
@@ -268,6 +268,6 @@ async def test_job_that_becomes_a_failover_overtakes_others_at_the_rate_limit(
         for index in range(len(turns)):
             nursery.start_soon(call, index)
         await trio.sleep(0.5)
-        queue.rerank(turns[5], Rank.FAILOVER)
+        queue.rerank(turns[5], JobRank.FAILOVER)
     assert order[:2] == [0, 5]
     assert len(order) == len(turns)

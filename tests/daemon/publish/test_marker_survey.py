@@ -8,7 +8,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.daemon.publish.cloned_cluster_fence import SURVEY_S_MAX, newest_epoch
+from dnslb.daemon.publish.cloned_cluster_fence import MARKER_READ_TIMEOUT_S, newest_epoch
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.model.election.lease import FencingToken, Takeover
@@ -17,20 +17,20 @@ from tests.doubles.zone_provider import ScriptedProvider
 NAMES = [f"{name}.{zone}" for zone in ("a.example", "b.example", "c.example") for name in "xyz"]
 
 
-class Markers:
-    """A fence that can only be read. ``slow_s``: by zone."""
+class ReadOnlyFence:
+    """A fence that can only be read. ``delays_s``: by zone."""
 
     def __init__(self, **held: FencingToken | None) -> None:
-        self.held = {f"{name}.example": token for name, token in held.items()}
-        self.slow_s: dict[str, float] = {}
+        self.markers = {f"{name}.example": token for name, token in held.items()}
+        self.delays_s: dict[str, float] = {}
         self.read_zones: list[str] = []
 
     async def read(self, zone: str) -> FencingToken | None:
         self.read_zones.append(zone)
-        await trio.sleep(self.slow_s.get(zone, 0.01))
-        if zone not in self.held:
+        await trio.sleep(self.delays_s.get(zone, 0.01))
+        if zone not in self.markers:
             raise ProviderRefusal(f"what stands in {zone} is no marker")
-        return self.held[zone]
+        return self.markers[zone]
 
     async def take(
         self, zone: str, token: FencingToken, how: Takeover = Takeover()
@@ -45,20 +45,20 @@ def token(epoch: int, owner_id: str = "ours") -> FencingToken:
     return FencingToken(owner_id, epoch, 3, "n")
 
 
-def bundle_with(markers: Markers) -> ProviderBundle:
+def bundle_with(markers: ReadOnlyFence) -> ProviderBundle:
     return ProviderBundle(ScriptedProvider(zones=("a.example", "b.example", "c.example")), markers)
 
 
 async def test_highest_own_epoch_is_returned_and_each_zone_is_read_once(
     autojump_clock: MockClock,
 ) -> None:
-    markers = Markers(a=token(70), b=token(90, "theirs"), c=None)
+    markers = ReadOnlyFence(a=token(70), b=token(90, "theirs"), c=None)
     assert await newest_epoch(bundle_with(markers), "ours", NAMES) == 70
     assert sorted(markers.read_zones) == ["a.example", "b.example", "c.example"]
 
 
 async def test_unreadable_marker_is_skipped(autojump_clock: MockClock) -> None:
-    markers = Markers(a=token(70), c=token(80))
+    markers = ReadOnlyFence(a=token(70), c=token(80))
     bundle = bundle_with(markers)
     assert await newest_epoch(bundle, "ours", NAMES) == 80
     assert isinstance(bundle.provider, ScriptedProvider)
@@ -67,11 +67,11 @@ async def test_unreadable_marker_is_skipped(autojump_clock: MockClock) -> None:
 
 
 async def test_slow_marker_read_is_abandoned_at_deadline(autojump_clock: MockClock) -> None:
-    markers = Markers(a=token(70), b=token(90))
-    markers.slow_s["b.example"] = math.inf
+    markers = ReadOnlyFence(a=token(70), b=token(90))
+    markers.delays_s["b.example"] = math.inf
     began_at = trio.current_time()
     assert await newest_epoch(bundle_with(markers), "ours", NAMES) == 70
-    assert trio.current_time() - began_at == pytest.approx(SURVEY_S_MAX)
+    assert trio.current_time() - began_at == pytest.approx(MARKER_READ_TIMEOUT_S)
 
 
 async def test_epoch_is_zero_for_provider_without_markers() -> None:

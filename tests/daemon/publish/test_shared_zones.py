@@ -59,7 +59,7 @@ async def test_two_zones_of_one_name_are_both_taken_even_after_a_lost_response()
     with pytest.raises(TimeoutError):
         await other.take("z@b", OUR_TOKEN)
     await other.take("z@b", OUR_TOKEN)
-    assert [marker.held for marker in markers] == [OUR_TOKEN, OUR_TOKEN]
+    assert [marker.marker for marker in markers] == [OUR_TOKEN, OUR_TOKEN]
 
 
 async def test_own_marker_from_before_a_reload_is_not_attributed_to_another_provider() -> None:
@@ -79,7 +79,7 @@ async def test_removed_provider_finishes_its_write_and_starts_no_more() -> None:
     change = Change(key, None, RRset(key, 60, ("192.0.2.1",)), "a test", "health")
     write = await bundle.provider.prepare(Plan("example.org@a", (change,), 4), OUR_TOKEN)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(bundle.end_requests)
+        nursery.start_soon(bundle.drain_requests)
         await trio.testing.wait_all_tasks_blocked()
         with pytest.raises(ProviderTemporary):
             await bundle.provider.find_zone(key.name)

@@ -100,7 +100,7 @@ async def test_no_write_begins_that_no_majority_has_confirmed(autojump_clock: Cl
             await trio.sleep(1)
             return responses.pop(0)
 
-        harness.worker._context = replace(harness.worker._context, confirm=confirm)
+        harness.worker._context = replace(harness.worker._context, confirm_lease=confirm)
         harness.worker.apply_nowait(plan())
         await trio.sleep(2)
         assert harness.provider.sent_plans == []
@@ -124,7 +124,7 @@ async def test_lease_lost_during_leadership_confirmation_is_detected(
             harness.gate.set_lease(None)
             return None
 
-        harness.worker._context = replace(harness.worker._context, confirm=confirm)
+        harness.worker._context = replace(harness.worker._context, confirm_lease=confirm)
         harness.worker.apply_nowait(plan())
         await trio.sleep(2)
         assert harness.failure.kind == "gated"

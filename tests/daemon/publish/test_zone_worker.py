@@ -10,9 +10,9 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.daemon.publish.zone_worker import (
-    MARGIN_S,
-    PREPARE_S_MAX,
-    READ_S_MAX,
+    LEASE_MARGIN_S,
+    PREPARE_TIMEOUT_S,
+    READ_TIMEOUT_S,
     SEND_S_MAX,
 )
 from dnslb.decide.events_and_actions import ReadZone, WriteEnded, ZoneRead
@@ -44,7 +44,7 @@ from tests.daemon.publish.zone_worker_harness import (
 from tests.daemon.sample_data import ZONE, change, lease, plan
 from tests.doubles.zone_provider import ScriptedProvider
 
-ONE_AT_ONCE = Capabilities(zones_at_once=1)
+ONE_ZONE_AT_A_TIME = Capabilities(zones_at_once=1)
 
 
 async def test_read_request_yields_zone_read_event(autojump_clock: MockClock) -> None:
@@ -62,7 +62,7 @@ async def test_read_request_yields_zone_read_event(autojump_clock: MockClock) ->
 async def test_a_failed_read_is_a_failure_with_jitter_and_never_empty(
     autojump_clock: MockClock,
 ) -> None:
-    provider = ScriptedProvider(read_s=2.0)
+    provider = ScriptedProvider(read_delay_s=2.0)
     provider.read_errors.append(ProviderTemporary("the server is busy", 7.0))
     async with zone_worker(provider) as harness:
         harness.worker.read_nowait(ReadZone(ZONE, frozenset()))
@@ -73,9 +73,9 @@ async def test_a_failed_read_is_a_failure_with_jitter_and_never_empty(
 
 
 async def test_hung_read_times_out(autojump_clock: MockClock) -> None:
-    async with zone_worker(ScriptedProvider(read_s=10_000)) as harness:
+    async with zone_worker(ScriptedProvider(read_delay_s=10_000)) as harness:
         harness.worker.read_nowait(ReadZone(ZONE, frozenset()))
-        await trio.sleep(READ_S_MAX + 1)
+        await trio.sleep(READ_TIMEOUT_S + 1)
         (event,) = harness.events
         assert isinstance(event, ZoneRead)
         assert isinstance(event.outcome.result, Failure)
@@ -86,7 +86,9 @@ async def test_waiting_for_rate_limit_does_not_count_as_timeout(
     autojump_clock: MockClock,
 ) -> None:
     """With a thousand zones it takes minutes until it is a zone's turn."""
-    provider = ScriptedProvider(Capabilities(calls_per_s=2.5), read_s=1200.0, prepare_s=1200.0)
+    provider = ScriptedProvider(
+        Capabilities(calls_per_s=2.5), read_delay_s=1200.0, prepare_delay_s=1200.0
+    )
     async with zone_worker(provider) as harness:
         harness.worker.read_nowait(ReadZone(ZONE, frozenset()))
         harness.worker.apply_nowait(plan())
@@ -100,14 +102,16 @@ async def test_waiting_for_rate_limit_does_not_count_as_timeout(
 
 async def test_waiting_for_other_zones_does_not_count_as_timeout(autojump_clock: MockClock) -> None:
     """A reading of thousands of zones takes minutes, and so does a write to all of them."""
-    provider = ScriptedProvider(ONE_AT_ONCE, read_s=READ_S_MAX / 2, prepare_s=PREPARE_S_MAX / 2)
+    provider = ScriptedProvider(
+        ONE_ZONE_AT_A_TIME, read_delay_s=READ_TIMEOUT_S / 2, prepare_delay_s=PREPARE_TIMEOUT_S / 2
+    )
     async with zone_worker(provider) as harness:
-        for worker in harness.others:
+        for worker in harness.other_workers:
             worker.read_nowait(ReadZone(ZONE, frozenset()))
-        await trio.sleep(OTHER_ZONE_COUNT * READ_S_MAX)
-        for worker in harness.others:
+        await trio.sleep(OTHER_ZONE_COUNT * READ_TIMEOUT_S)
+        for worker in harness.other_workers:
             worker.apply_nowait(plan())
-        await trio.sleep(OTHER_ZONE_COUNT * PREPARE_S_MAX)
+        await trio.sleep(OTHER_ZONE_COUNT * PREPARE_TIMEOUT_S)
         readings = [event.outcome.result for event in harness.events if isinstance(event, ZoneRead)]
         assert len(readings) == len(harness.results) == OTHER_ZONE_COUNT
         assert not any(isinstance(result, Failure) for result in (*readings, *harness.results))
@@ -116,8 +120,8 @@ async def test_waiting_for_other_zones_does_not_count_as_timeout(autojump_clock:
 async def test_write_takes_priority_over_queued_reads(
     autojump_clock: MockClock,
 ) -> None:
-    async with zone_worker(ScriptedProvider(ONE_AT_ONCE, read_s=5.0)) as harness:
-        for worker in harness.others:
+    async with zone_worker(ScriptedProvider(ONE_ZONE_AT_A_TIME, read_delay_s=5.0)) as harness:
+        for worker in harness.other_workers:
             worker.read_nowait(ReadZone(ZONE, frozenset()))
         await trio.sleep(1)
         harness.worker.read_nowait(ReadZone(ZONE, frozenset()))
@@ -134,8 +138,8 @@ async def test_write_takes_priority_over_queued_reads(
 async def test_failover_does_not_wait_for_writes_in_other_zones(autojump_clock: MockClock) -> None:
     addition = change()
     failover = replace(addition, before=replace(addition.after, values=("198.51.100.9",)))
-    async with zone_worker(ScriptedProvider(ONE_AT_ONCE, send_s=5.0)) as harness:
-        for worker in harness.others:
+    async with zone_worker(ScriptedProvider(ONE_ZONE_AT_A_TIME, send_s=5.0)) as harness:
+        for worker in harness.other_workers:
             worker.apply_nowait(plan(addition))
         await trio.sleep(1)
         harness.worker.apply_nowait(replace(plan(failover), is_failover=True))
@@ -146,23 +150,25 @@ async def test_failover_does_not_wait_for_writes_in_other_zones(autojump_clock: 
 async def test_a_plan_that_waits_for_others_can_be_replaced_and_recalled(
     autojump_clock: MockClock,
 ) -> None:
-    async with zone_worker(ScriptedProvider(ONE_AT_ONCE, send_s=5.0)) as harness:
-        harness.others[0].apply_nowait(plan())
+    async with zone_worker(ScriptedProvider(ONE_ZONE_AT_A_TIME, send_s=5.0)) as harness:
+        harness.other_workers[0].apply_nowait(plan())
         await trio.sleep(1)
         newer, newest = plan(change("a.example.org")), plan(change("b.example.org"))
         for one in (newer, newest):
             harness.worker.apply_nowait(one)
             await trio.sleep(1)
-        harness.others[1].apply_nowait(newer)
+        harness.other_workers[1].apply_nowait(newer)
         await trio.sleep(1)
-        harness.others[1].recall_nowait()
+        harness.other_workers[1].cancel_plan_nowait()
         await trio.sleep(100)
         assert harness.provider.sent_plans == [plan(), newest]
         assert sum(isinstance(result, Failure) for result in harness.results) == 2
 
 
 async def test_a_plan_that_waited_long_gives_way_to_a_newer_one(autojump_clock: MockClock) -> None:
-    provider = ScriptedProvider(Capabilities(calls_per_s=2.5), prepare_s=PREPARE_S_MAX + 1)
+    provider = ScriptedProvider(
+        Capabilities(calls_per_s=2.5), prepare_delay_s=PREPARE_TIMEOUT_S + 1
+    )
     async with zone_worker(provider) as harness:
         harness.worker.apply_nowait(plan())
         await trio.sleep(1)
@@ -211,12 +217,14 @@ async def test_nothing_runs_between_the_gate_and_the_send(autojump_clock: MockCl
 @pytest.mark.parametrize("prepare_s", [0.0, 5.0])
 async def test_a_recalled_plan_is_not_sent(autojump_clock: MockClock, prepare_s: float) -> None:
     """Whether it waits behind something else or is being prepared."""
-    async with zone_worker(ScriptedProvider(prepare_s=prepare_s, read_s=2.0)) as harness:
+    async with zone_worker(
+        ScriptedProvider(prepare_delay_s=prepare_s, read_delay_s=2.0)
+    ) as harness:
         if not prepare_s:
             harness.worker.read_nowait(ReadZone(ZONE, frozenset()))
         harness.worker.apply_nowait(plan())
         await trio.sleep(1)
-        harness.worker.recall_nowait()
+        harness.worker.cancel_plan_nowait()
         await trio.sleep(10)
         assert harness.failure.kind == "gated"
         assert harness.provider.sent_plans == []
@@ -281,7 +289,7 @@ async def test_plan_unaffected_by_previous_write_is_sent(
 
 
 async def test_reads_and_writes_happen_in_sequence(autojump_clock: MockClock) -> None:
-    async with zone_worker(ScriptedProvider(send_s=1.0, read_s=1.0)) as harness:
+    async with zone_worker(ScriptedProvider(send_s=1.0, read_delay_s=1.0)) as harness:
         harness.worker.apply_nowait(plan())
         harness.worker.read_nowait(ReadZone(ZONE, frozenset()))
         harness.worker.apply_nowait(plan(change("b.example.org")))
@@ -333,18 +341,20 @@ async def test_provider_errors_map_to_failure_kinds(
 async def test_preparing_that_hangs_ends_as_temporary_since_nothing_was_sent(
     autojump_clock: MockClock,
 ) -> None:
-    async with zone_worker(ScriptedProvider(prepare_s=10_000)) as harness:
+    async with zone_worker(ScriptedProvider(prepare_delay_s=10_000)) as harness:
         harness.worker.apply_nowait(plan())
-        await trio.sleep(PREPARE_S_MAX + 1)
+        await trio.sleep(PREPARE_TIMEOUT_S + 1)
         assert harness.failure.kind == "temporary"
         assert harness.provider.sent_plans == []
 
 
 async def test_a_write_that_hangs_ends_as_unknown(autojump_clock: MockClock) -> None:
     """The write may have been applied, however long its preparation took."""
-    async with zone_worker(ScriptedProvider(prepare_s=PREPARE_S_MAX - 1, send_s=10_000)) as harness:
+    async with zone_worker(
+        ScriptedProvider(prepare_delay_s=PREPARE_TIMEOUT_S - 1, send_s=10_000)
+    ) as harness:
         harness.worker.apply_nowait(plan())
-        await trio.sleep(PREPARE_S_MAX + SEND_S_MAX)
+        await trio.sleep(PREPARE_TIMEOUT_S + SEND_S_MAX)
         assert harness.failure.kind == "unknown"
         assert harness.provider.close_count == 1
 
@@ -358,7 +368,7 @@ async def test_a_write_that_hangs_ends_as_unknown(autojump_clock: MockClock) -> 
         lambda b: b.gate.set_lease(None),
         lambda b: b.gate.set_lease(lease(term=1)),
         lambda b: b.gate.set_lease(lease(nonce="n2")),
-        lambda b: b.gate.set_lease(lease(until_boot=b.clock.now().boot + MARGIN_S / 2)),
+        lambda b: b.gate.set_lease(lease(until_boot=b.clock.now().boot + LEASE_MARGIN_S / 2)),
         lambda b: setattr(b.gate, "closed_reason", "stopping"),
         lambda b: b.pauses.update({"": Pause("", "why", "me", 0.0)}),
         lambda b: b.pauses.update({ZONE: Pause(ZONE, "why", "me", 0.0)}),
@@ -416,7 +426,7 @@ async def test_a_write_under_way_ends_with_the_lease_less_the_margin(
         start = harness.clock.now()
         harness.gate.set_lease(lease(until_boot=start.boot + 4))
         harness.worker.apply_nowait(plan())
-        await trio.sleep(4 - MARGIN_S - 0.01)
+        await trio.sleep(4 - LEASE_MARGIN_S - 0.01)
         assert harness.events == []
         await trio.sleep(0.02)
         assert harness.failure.kind == "unknown"
@@ -467,7 +477,7 @@ async def test_stopping_waits_for_the_write_or_cuts_it_off(autojump_clock: MockC
 # ------------------------------------------------------------------------------- in parts
 
 
-def small_batches(**errors: list[ProviderError | None]) -> ScriptedProvider:
+def small_batch_provider(**errors: list[ProviderError | None]) -> ScriptedProvider:
     provider = ScriptedProvider(capabilities=Capabilities(batch_max=2))
     for name, values in errors.items():
         getattr(provider, name).extend(values)
@@ -480,7 +490,7 @@ FIVE_CHANGES = tuple(change(f"{n}.example.org") for n in "abcde")
 async def test_large_plan_is_sent_in_batches_each_based_on_the_previous(
     autojump_clock: MockClock,
 ) -> None:
-    async with zone_worker(small_batches()) as harness:
+    async with zone_worker(small_batch_provider()) as harness:
         harness.worker.apply_nowait(plan(*FIVE_CHANGES, basis="as read"))
         await trio.sleep(1)
         assert [part.changes for part in harness.provider.sent_plans] == [
@@ -503,7 +513,7 @@ async def test_name_that_changes_address_family_is_not_empty_between_batches(
     deletion = replace(FIVE_CHANGES[1], after=None, empties_because="it moves to IPv6")
     key = RRsetKey(name, "AAAA")
     addition = Change(key, None, RRset(key, 60, ("2001:db8::1",)), "a test", "health")
-    async with zone_worker(small_batches()) as harness:
+    async with zone_worker(small_batch_provider()) as harness:
         harness.worker.apply_nowait(plan(first, deletion, addition))
         await trio.sleep(1)
         assert [part.changes for part in harness.provider.sent_plans] == [
@@ -535,7 +545,7 @@ async def test_failure_is_reported_only_for_the_batch_that_failed(
     autojump_clock: MockClock, accepted: int, expected: list[tuple[str, str]]
 ) -> None:
     errors = [*[None] * accepted, ProviderRefusal("too much")]
-    async with zone_worker(small_batches(send_errors=errors)) as harness:
+    async with zone_worker(small_batch_provider(send_errors=errors)) as harness:
         harness.worker.apply_nowait(plan(*FIVE_CHANGES))
         await trio.sleep(1)
         assert len(harness.provider.sent_plans) == accepted + 1
@@ -545,7 +555,7 @@ async def test_failure_is_reported_only_for_the_batch_that_failed(
 async def test_gate_closing_between_batches_reports_the_rest_as_not_sent(
     autojump_clock: MockClock,
 ) -> None:
-    async with zone_worker(small_batches()) as harness:
+    async with zone_worker(small_batch_provider()) as harness:
         harness.provider.on_send = lambda: setattr(harness.gate, "closed_reason", "stopping")
         harness.worker.apply_nowait(plan(*FIVE_CHANGES))
         await trio.sleep(1)
@@ -553,7 +563,7 @@ async def test_gate_closing_between_batches_reports_the_rest_as_not_sent(
         assert results_by_label(harness) == [("ab", "written"), ("cd", "gated"), ("e", "gated")]
 
 
-def refusing(*names: str) -> Callable[[Plan], Awaitable[Rollback | None]]:
+def rejecting_loader(*names: str) -> Callable[[Plan], Awaitable[Rollback | None]]:
     """Name servers that do not load a zone with one of ``names``."""
 
     async def review(written: Plan) -> Rollback | None:
@@ -572,7 +582,7 @@ async def test_change_rejected_by_name_servers_is_rolled_back(
 ) -> None:
     """Rule 2.6 of `safety.md`."""
     good_plan, bad_plan = plan(change("a.example.org")), plan(change("b.example.org"))
-    async with zone_worker(review=refusing("b.example.org")) as harness:
+    async with zone_worker(review=rejecting_loader("b.example.org")) as harness:
         harness.worker.apply_nowait(good_plan)
         await trio.sleep(1)
         harness.worker.apply_nowait(bad_plan)
@@ -589,7 +599,7 @@ async def test_rollback_is_not_sent_without_the_lease(autojump_clock: MockClock)
 
     async def review(written: Plan) -> Rollback | None:
         harness.gate.set_lease(None)
-        return await refusing("www.example.org")(written)
+        return await rejecting_loader("www.example.org")(written)
 
     async with zone_worker(review=review) as harness:
         harness.worker.apply_nowait(plan())
@@ -602,7 +612,7 @@ async def test_plan_queued_behind_rejected_plan_is_discarded(
     autojump_clock: MockClock,
 ) -> None:
     provider = ScriptedProvider(send_s=1.0)
-    async with zone_worker(provider, review=refusing("www.example.org")) as harness:
+    async with zone_worker(provider, review=rejecting_loader("www.example.org")) as harness:
         harness.worker.apply_nowait(plan())
         await trio.sleep(0.5)
         harness.worker.apply_nowait(plan(change("www.example.org", "192.0.2.1", "192.0.2.2")))

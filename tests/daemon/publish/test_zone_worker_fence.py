@@ -31,7 +31,7 @@ async def test_marker_is_taken_before_later_requests(
 ) -> None:
     token = lease().token
     async with zone_worker() as harness:
-        harness.fence.take_s = 2.0
+        harness.fence.take_delay_s = 2.0
         harness.worker.take_fence_nowait(token)
         harness.worker.read_nowait(ReadZone(ZONE, frozenset()))
         await trio.sleep(1)
@@ -104,7 +104,7 @@ async def test_no_marker_is_taken_without_the_lease_or_under_another(
 
 async def test_taking_a_marker_ends_with_the_lease(autojump_clock: MockClock) -> None:
     async with zone_worker() as harness:
-        harness.fence.take_s = 20.0
+        harness.fence.take_delay_s = 20.0
         harness.worker.take_fence_nowait(lease().token)
         await trio.sleep(1)
         harness.gate.set_lease(None)

@@ -22,7 +22,7 @@ OTHER_ZONE_COUNT = 5
 
 @dataclass
 class ZoneWorkerHarness:
-    """A running worker and the events that it emitted. ``others`` are workers for other zones."""
+    """A running worker and the events that it emitted. ``other_workers`` are workers for other zones."""
 
     provider: ScriptedProvider
     gate: WriteGate
@@ -31,7 +31,7 @@ class ZoneWorkerHarness:
     pauses: dict[str, Pause]
     fence: ScriptedFence
     events: list[Event] = field(default_factory=list)
-    others: tuple[ZoneWorker, ...] = ()
+    other_workers: tuple[ZoneWorker, ...] = ()
 
     @property
     def results(self) -> list[WriteReceipt | Failure]:

@@ -16,5 +16,5 @@ def sim_with_held_change(**options: object) -> ControllerSim:
     sim.wait(5)
     sim.vote_all({A: "down", B: "down"})
     assert sim.dns(WWW) == (B, C, D)
-    assert len(sim.held()) == 1
+    assert len(sim.held_ids()) == 1
     return sim

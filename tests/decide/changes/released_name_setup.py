@@ -5,17 +5,17 @@ from __future__ import annotations
 from dnslb.decide.events_and_actions import SettingsChanged
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
-WWW, OLD = "www.example.org", "old.example.org"
-KEPT, GONE = balancer(WWW, "192.0.2.1"), balancer(OLD, "192.0.2.2", "2001:db8::2")
+WWW, OLD_NAME = "www.example.org", "old.example.org"
+KEPT_LB, REMOVED_LB = balancer(WWW, "192.0.2.1"), balancer(OLD_NAME, "192.0.2.2", "2001:db8::2")
 
 
 def reload(sim: ControllerSim, *names: str) -> None:
-    sim.settings = settings(*[lb for lb in (KEPT, GONE) if lb.name in names])
+    sim.settings = settings(*[lb for lb in (KEPT_LB, REMOVED_LB) if lb.name in names])
     sim.feed(SettingsChanged(sim.settings))
 
 
 def sim_with_released_name() -> ControllerSim:
-    sim = ControllerSim(settings(KEPT, GONE)).start()
+    sim = ControllerSim(settings(KEPT_LB, REMOVED_LB)).start()
     sim.vote_all("up")
     sim.wait(5)
     reload(sim, WWW)

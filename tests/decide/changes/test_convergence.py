@@ -15,7 +15,7 @@ KEY = RRsetKey(WWW, "A")
 A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 
 
-class MinimumTtl(ControllerSim):
+class MinimumTtlSim(ControllerSim):
     """A provider that silently raises TTLs to ``ttl_min``."""
 
     ttl_min = 120
@@ -34,83 +34,83 @@ def make_settings(ttl: int = 60, drift: str = "restore", keeps_ttl: bool = False
     return settings(balancer(WWW, A, B, C, ttl=ttl, keeps_ttl=keeps_ttl), drift=drift)
 
 
-def running(sim: ControllerSim) -> ControllerSim:
+def start_healthy(sim: ControllerSim) -> ControllerSim:
     sim.start().vote_all("up")
     sim.wait(700)
     return sim
 
 
-def restarted(sim: ControllerSim, new_settings: Settings) -> ControllerSim:
+def restart(sim: ControllerSim, new_settings: Settings) -> ControllerSim:
     state = from_bytes(to_bytes(SavedState(sim.state)), "state.json").state
-    return running(MinimumTtl(new_settings, records=sim.records, state=state))
+    return start_healthy(MinimumTtlSim(new_settings, records=sim.records, state=state))
 
 
 @pytest.mark.parametrize("keeps_ttl", [False, True])
 @pytest.mark.parametrize("drift", ["restore", "hold", "report"])
 def test_raised_ttl_is_not_drift_even_after_a_restart(drift: str, keeps_ttl: bool) -> None:
-    sim = running(MinimumTtl(make_settings(drift=drift, keeps_ttl=keeps_ttl)))
-    assert (len(sim.applied), sim.kinds()) == (1, [])
-    sim = restarted(sim, sim.settings)
-    assert (sim.applied, sim.kinds()) == ([], [])
+    sim = start_healthy(MinimumTtlSim(make_settings(drift=drift, keeps_ttl=keeps_ttl)))
+    assert (len(sim.applied_plans), sim.kinds()) == (1, [])
+    sim = restart(sim, sim.settings)
+    assert (sim.applied_plans, sim.kinds()) == ([], [])
     sim.vote_all({A: "down"})
     sim.wait(700)
-    assert (len(sim.applied), sim.records[KEY]) == (1, (120, (B, C)))
+    assert (len(sim.applied_plans), sim.records[KEY]) == (1, (120, (B, C)))
 
 
 @pytest.mark.parametrize("keeps_ttl", [False, True])
 def test_long_ttl_that_the_provider_imposes_is_reported_as_such(keeps_ttl: bool) -> None:
-    sim = MinimumTtl(make_settings(keeps_ttl=keeps_ttl))
+    sim = MinimumTtlSim(make_settings(keeps_ttl=keeps_ttl))
     sim.ttl_min = 3600
-    (alert,) = running(sim).status.attention
+    (alert,) = start_healthy(sim).status.attention
     assert (alert.severity, alert.kind) == ("info", "long-ttl")
     assert "3600 s" in alert.sentence
     assert "the provider allows no lower TTL" in alert.sentence
 
 
 def test_raised_ttl_is_not_drift_if_the_write_response_was_lost() -> None:
-    sim = MinimumTtl(make_settings(drift="hold"))
-    sim.lose_answers(landed=True)
-    running(sim)
-    assert (len(sim.applied), sim.kinds()) == (1, [])
+    sim = MinimumTtlSim(make_settings(drift="hold"))
+    sim.lose_responses(landed=True)
+    start_healthy(sim)
+    assert (len(sim.applied_plans), sim.kinds()) == (1, [])
 
 
 def test_raised_ttl_is_not_drift_if_the_leader_stopped_during_the_write() -> None:
-    sim = running(MinimumTtl(make_settings(drift="hold"), slow=True))
-    sim._write(sim.waiting.pop())
-    sim = restarted(sim, sim.settings)
-    assert len(sim.applied) <= 1
+    sim = start_healthy(MinimumTtlSim(make_settings(drift="hold"), hold_writes=True))
+    sim._write(sim.queued_plans.pop())
+    sim = restart(sim, sim.settings)
+    assert len(sim.applied_plans) <= 1
     assert sim.kinds() == []
 
 
 def test_ttl_that_was_configured_during_a_restart_is_written() -> None:
-    sim = restarted(running(MinimumTtl(make_settings())), make_settings(ttl=600))
-    assert (len(sim.applied), sim.records[KEY][0]) == (1, 600)
+    sim = restart(start_healthy(MinimumTtlSim(make_settings())), make_settings(ttl=600))
+    assert (len(sim.applied_plans), sim.records[KEY][0]) == (1, 600)
 
 
 def test_next_change_requests_the_configured_ttl_again() -> None:
-    sim = MinimumTtl(make_settings())
-    running(sim)
+    sim = MinimumTtlSim(make_settings())
+    start_healthy(sim)
     sim.ttl_min = 30
     sim.vote_all({A: "down"})
     sim.wait(700)
-    assert (len(sim.applied), sim.records[KEY]) == (2, (60, (B, C)))
+    assert (len(sim.applied_plans), sim.records[KEY]) == (2, (60, (B, C)))
 
 
 def test_configuring_the_stored_ttl_writes_nothing() -> None:
-    sim = running(MinimumTtl(make_settings()))
+    sim = start_healthy(MinimumTtlSim(make_settings()))
     sim.feed(SettingsChanged(make_settings(ttl=120)))
     sim.wait(700)
-    assert len(sim.applied) == 1
+    assert len(sim.applied_plans) == 1
 
 
 def test_externally_changed_ttl_is_still_drift() -> None:
-    sim = running(MinimumTtl(make_settings(drift="report")))
+    sim = start_healthy(MinimumTtlSim(make_settings(drift="report")))
     sim.publish(WWW, A, B, C, ttl=3600)
     sim.wait(400)
     assert sim.kinds() == ["drift"]
 
 
-def undo(sim: ControllerSim, *values: str, seconds: int) -> None:
+def revert_repeatedly(sim: ControllerSim, *values: str, seconds: int) -> None:
     """Let another writer put the same record back every five seconds."""
     for _ in range(seconds // 5):
         sim.publish(WWW, *values, ttl=3600)
@@ -119,9 +119,9 @@ def undo(sim: ControllerSim, *values: str, seconds: int) -> None:
 
 
 def test_repeated_external_edit_backs_off_repairs_and_alerts_until_it_stops() -> None:
-    sim = running(ControllerSim(make_settings()))
-    undo(sim, A, B, C, seconds=600)
-    assert len(sim.applied) < 10
+    sim = start_healthy(ControllerSim(make_settings()))
+    revert_repeatedly(sim, A, B, C, seconds=600)
+    assert len(sim.applied_plans) < 10
     sim.wait(400)
     assert sim.records[KEY] == (60, (A, B, C))
     assert "rival-writer" in sim.kinds()
@@ -130,14 +130,14 @@ def test_repeated_external_edit_backs_off_repairs_and_alerts_until_it_stops() ->
 
 
 def test_failure_and_recovery_do_not_wait_for_the_back_off() -> None:
-    sim = running(ControllerSim(make_settings()))
-    undo(sim, A, B, C, seconds=400)
+    sim = start_healthy(ControllerSim(make_settings()))
+    revert_repeatedly(sim, A, B, C, seconds=400)
     sim.vote_all({A: "down"})
     sim.wait(3)
     assert sim.dns(WWW) == (B, C)
-    undo(sim, A, B, C, seconds=5)
+    revert_repeatedly(sim, A, B, C, seconds=5)
     assert sim.dns(WWW) == (B, C)
-    undo(sim, B, C, seconds=5)
+    revert_repeatedly(sim, B, C, seconds=5)
     sim.vote_all({A: "up"})
     sim.wait(5)
     assert sim.dns(WWW) == (A, B, C)

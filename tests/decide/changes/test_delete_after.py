@@ -50,7 +50,7 @@ def start_sim(table=TABLE, adopted=(), **options):
     return sim
 
 
-def restarted(old_sim, down_s=0.0, new_settings=None, readable=(FRA_SOURCE, AMS_SOURCE)):
+def restart(old_sim, down_s=0.0, new_settings=None, readable=(FRA_SOURCE, AMS_SOURCE)):
     now = Now(50.0, 50.0, old_sim.now.wall + down_s)
     sim = ControllerSim(
         new_settings or old_sim.settings, records=old_sim.records, state=old_sim.state, now=now
@@ -110,7 +110,7 @@ def test_name_with_an_adopted_rrset_is_kept_even_after_dnslb_restored_it():
 def test_origin_outlasts_a_failover_and_a_restart():
     sim = start_sim()
     report(sim, stored_declarations(WEB, declaration(FRA_SOURCE, B)))
-    sim = restarted(sim)
+    sim = restart(sim)
     undeclare(sim, WEB)
     sim.wait(601)
     assert published_names(sim) == NAMES[1:]
@@ -149,7 +149,7 @@ def test_declaring_the_name_again_restarts_the_time():
 def test_time_survives_a_restart():
     sim = start_sim()
     undeclare(sim, WEB)
-    sim = restarted(sim, down_s=400)
+    sim = restart(sim, down_s=400)
     sim.wait(190)
     assert published_names(sim) == NAMES
     sim.wait(10)
@@ -163,7 +163,7 @@ def test_wall_clock_does_not_shorten_the_time():
     sim.feed(DeadlineReached())
     sim.wait(590)
     assert published_names(sim) == NAMES
-    sim = restarted(sim)
+    sim = restart(sim)
     sim.wait(50)
     assert published_names(sim) == NAMES
     sim.wait(10)
@@ -173,12 +173,12 @@ def test_wall_clock_does_not_shorten_the_time():
 def test_deletion_waits_for_every_source_which_may_declare_the_name_again():
     sim = start_sim()
     undeclare(sim, WEB)
-    sim = restarted(sim, down_s=700, readable=(FRA_SOURCE,))
+    sim = restart(sim, down_s=700, readable=(FRA_SOURCE,))
     sim.wait(100)
     assert "until all sources of its table have been read" in alert(sim)[1]
-    plan_count = len(sim.applied)
+    plan_count = len(sim.applied_plans)
     report(sim, stored_declarations(WEB, declaration(AMS_SOURCE, A, V6)))
-    assert (published_names(sim), sim.applied[plan_count:]) == (NAMES, [])
+    assert (published_names(sim), sim.applied_plans[plan_count:]) == (NAMES, [])
 
 
 def test_readings_of_an_earlier_lease_do_not_count():
@@ -193,14 +193,14 @@ def test_readings_of_an_earlier_lease_do_not_count():
     assert published_names(sim) == NAMES[1:]
 
 
-FAULTY = replace(TABLE, templates=(LoadBalancer(f"*.{DOMAIN}", (), fault="a typo"),))
+FAULTY_TABLE = replace(TABLE, templates=(LoadBalancer(f"*.{DOMAIN}", (), fault="a typo"),))
 
 
 @pytest.mark.parametrize(
     "changed",
     [
         settings(balancer("www.example.org", A), digest="ab"),
-        settings(name_tables=(FAULTY,), digest="ab"),
+        settings(name_tables=(FAULTY_TABLE,), digest="ab"),
         settings(name_tables=(name_table(FRA_SOURCE, delete_after_s=600.0),), digest="cd"),
         settings(
             name_tables=(name_table(FRA_SOURCE, AMS_SOURCE, delete_after_s=60.0),), digest="cd"
@@ -213,7 +213,7 @@ FAULTY = replace(TABLE, templates=(LoadBalancer(f"*.{DOMAIN}", (), fault="a typo
 def test_nothing_is_deleted_under_another_table(changed):
     sim = start_sim(digest="ab")
     undeclare(sim, WEB)
-    sim = restarted(sim, new_settings=changed)
+    sim = restart(sim, new_settings=changed)
     sim.wait(700)
     assert published_names(sim) == NAMES
 
@@ -233,7 +233,7 @@ def test_name_of_a_removed_source_is_kept():
     sim.feed(SettingsChanged(settings(name_tables=(name_table(AMS_SOURCE, delete_after_s=600.0),))))
     undeclare(sim, WEB)
     sim.wait(700)
-    assert (published_names(sim), sim.held()) == (NAMES, [])
+    assert (published_names(sim), sim.held_ids()) == (NAMES, [])
 
 
 def test_half_of_the_names_need_no_approval_nor_do_later_ones():
@@ -252,14 +252,14 @@ def test_deletion_of_more_than_half_stays_held_until_it_is_approved():
         sim.wait(100)
     assert alert(sim)[0] == "warning"
     sim.wait(5000)
-    sim = restarted(sim)
+    sim = restart(sim)
     sim.wait(70)
     ids = {one.key.name: one.id for one in sim.status.changes if one.state == "held"}
     assert (published_names(sim), ids.keys()) == (NAMES, {WEB, API, SHOP})
     assert sim.kinds().count("held-deletion") == 3
     assert sim.command("approve", ids[WEB]).ok
     assert sim.command("drop", ids[API]).ok
-    sim = restarted(sim)
+    sim = restart(sim)
     sim.wait(700)
     assert published_names(sim) == NAMES[1:]
     assert (sim.kinds().count("held-deletion"), sim.kinds().count("dropped")) == (1, 1)
@@ -274,10 +274,10 @@ def test_held_deletion_ends_when_the_names_return():
     sim = start_sim()
     undeclare(sim, *NAMES)
     sim.wait(700)
-    assert len(sim.held()) == 4
+    assert len(sim.held_ids()) == 4
     for name in NAMES:
         report(sim, stored_declarations(name, declaration(FRA_SOURCE, A, V6)))
-    assert (published_names(sim), sim.held(), sim.kinds()) == (NAMES, [], [])
+    assert (published_names(sim), sim.held_ids(), sim.kinds()) == (NAMES, [], [])
 
 
 @pytest.mark.parametrize("absent_s", [0, 700])
@@ -289,7 +289,7 @@ def test_drain_holds_when_the_name_is_declared_again(absent_s, scope):
     assert sim.command("drain", B, lb=scope).ok
     undeclare(sim, WEB)
     sim.wait(absent_s)
-    sim = restarted(sim)
+    sim = restart(sim)
     report(sim, stored_declarations(WEB, declaration(FRA_SOURCE, A, B, path="/ready")))
     assert sim.dns(WEB) == (A,)
 

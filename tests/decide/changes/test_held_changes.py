@@ -13,13 +13,13 @@ from tests.decide.controller_sim import ControllerSim, balancer, endpoint, setti
 
 
 def assert_still_held(sim: ControllerSim, id_: str) -> None:
-    assert sim.held() == [id_]
+    assert sim.held_ids() == [id_]
     assert "held-withdrawal" in sim.kinds()
 
 
 def test_held_change_stays_visible_during_a_stall() -> None:
     sim = sim_with_held_change()
-    (held_id,) = sim.held()
+    (held_id,) = sim.held_ids()
     sim.now = sim.now.later(3.0)
     sim.feed(LoopStalled(3.0))
     assert_still_held(sim, held_id)
@@ -31,29 +31,29 @@ def test_held_change_stays_visible_during_a_stall() -> None:
 
 def test_approval_during_a_stall_withdraws_exactly_the_held_addresses() -> None:
     sim = sim_with_held_change()
-    (held_id,) = sim.held()
+    (held_id,) = sim.held_ids()
     sim.feed(LoopStalled(3.0))
     assert sim.command("approve", held_id).ok
     assert sim.dns(WWW) == (C, D)
-    assert sim.held() == []
+    assert sim.held_ids() == []
 
 
 def test_failure_during_a_stall_is_not_held_before_a_full_check_round() -> None:
     """A withdrawal that only waits for a full round needs no approval."""
     sim = sim_with_held_change()
-    (held_id,) = sim.held()
+    (held_id,) = sim.held_ids()
     sim.feed(LoopStalled(3.0))
     sim.vote("a1", {C: "down"})
     sim.vote("a2", {C: "down"}, complete=False)
     assert_still_held(sim, held_id)
     sim.vote_all({})
-    assert sim.held() != [held_id], "one more address is held, which is another change"
+    assert sim.held_ids() != [held_id], "one more address is held, which is another change"
 
 
 @pytest.mark.parametrize("agents", [("a1",), ("a1", "a2", "a3")])
 def test_held_change_stays_visible_while_agents_do_not_report(agents: tuple[str, ...]) -> None:
     sim = sim_with_held_change()
-    (held_id,) = sim.held()
+    (held_id,) = sim.held_ids()
     for agent in agents:
         sim._votes.pop(agent)
     sim.wait(60)
@@ -65,7 +65,7 @@ def test_held_change_stays_visible_while_agents_do_not_report(agents: tuple[str,
 def test_held_change_stays_visible_after_a_reload_that_changes_every_check() -> None:
     """No agent has run the new checks yet, so every address's health is unknown."""
     sim = sim_with_held_change()
-    (held_id,) = sim.held()
+    (held_id,) = sim.held_ids()
     endpoints = [endpoint(f"http://{a}:80") for a in (A, B, C, D)]
     changed_lb = balancer(WWW, *endpoints, max_withdraw=0.25)
     sim.settings = replace(sim.settings, loadbalancers=(changed_lb, balancer(API, C, D)))
@@ -77,7 +77,7 @@ def test_held_change_stays_visible_after_a_reload_that_changes_every_check() -> 
 
 def test_held_change_stays_visible_when_another_name_in_the_zone_changes() -> None:
     sim = sim_with_held_change()
-    (held_id,) = sim.held()
+    (held_id,) = sim.held_ids()
     endpoints = [endpoint(f"http://{a}:80") for a in (A, B, C, D)]
     changed_lb = balancer(WWW, *endpoints, max_withdraw=0.25)
     sim.settings = replace(sim.settings, loadbalancers=(changed_lb, balancer(API, C, D)))
@@ -89,8 +89,8 @@ def test_held_change_stays_visible_when_another_name_in_the_zone_changes() -> No
 
 def test_held_change_stays_visible_while_the_zone_is_unreadable() -> None:
     sim = sim_with_held_change()
-    (held_id,) = sim.held()
-    sim.fail_read.extend([Failure("temporary", "the provider is ill")] * 3)
+    (held_id,) = sim.held_ids()
+    sim.read_failures.extend([Failure("temporary", "the provider is ill")] * 3)
     assert sim.command("sync").ok
     assert_still_held(sim, held_id)
     sim.wait(60)
@@ -99,7 +99,7 @@ def test_held_change_stays_visible_while_the_zone_is_unreadable() -> None:
 
 def test_held_change_stays_visible_during_a_pause() -> None:
     sim = sim_with_held_change()
-    (held_id,) = sim.held()
+    (held_id,) = sim.held_ids()
     assert sim.command("pause").ok
     sim.vote_all({})
     assert_still_held(sim, held_id)
@@ -112,7 +112,7 @@ def test_recovery_cancels_the_held_withdrawal() -> None:
     sim.feed(LoopStalled(3.0))
     sim.vote("a1", {A: "up", B: "up"})
     sim.vote("a2", {A: "up", B: "up"})
-    assert sim.held() == []
+    assert sim.held_ids() == []
 
 
 def test_held_unmanaged_record_stays_visible_while_agents_do_not_report() -> None:
@@ -121,10 +121,10 @@ def test_held_unmanaged_record_stays_visible_while_agents_do_not_report() -> Non
     sim.start()
     sim.vote_all("up")
     sim.wait(5)
-    (held_id,) = sim.held()
+    (held_id,) = sim.held_ids()
     sim._votes.clear()
     sim.wait(60)
-    assert sim.held() == [held_id]
+    assert sim.held_ids() == [held_id]
     assert "held-first-contact" in sim.kinds()
     assert sim.command("approve", held_id).ok
     assert sim.dns(WWW) == ("192.0.2.99",)
@@ -138,12 +138,12 @@ def test_external_edit_of_an_unmanaged_record_invalidates_its_held_change() -> N
     sim.start()
     sim.vote_all("up")
     sim.wait(5)
-    (held_id,) = sim.held()
+    (held_id,) = sim.held_ids()
     sim._votes.clear()
     sim.wait(60)
     sim.publish(WWW, "192.0.2.98")
     assert sim.command("sync").ok
-    assert held_id not in sim.held()
+    assert held_id not in sim.held_ids()
 
 
 def test_approval_prompt_names_the_unmanaged_record_that_it_would_delete() -> None:
@@ -156,6 +156,6 @@ def test_approval_prompt_names_the_unmanaged_record_that_it_would_delete() -> No
     [alert] = [alert for alert in sim.status.attention if alert.kind == "held-first-contact"]
     assert alert.sentence.startswith(f"{WWW} AAAA (2001:db8::9) is an existing record")
     assert "approval would delete it, because dnslb has no IPv6 address" in alert.sentence
-    response = sim.command("approve", *sim.held())
+    response = sim.command("approve", *sim.held_ids())
     assert response.sentence == f"approved the deletion of {WWW} AAAA (2001:db8::9)"
     assert sim.dns(WWW, "AAAA") == ()

@@ -8,19 +8,20 @@ from dnslb.decide.changes import holds
 from tests.tidy import ROOT
 
 RULES = [
-    rule.__name__ for rule in (*holds.BEFORE_COMPARISON, *holds.BEFORE_GUARD, *holds.AFTER_GUARD)
+    rule.__name__
+    for rule in (*holds.PRE_COMPARISON_RULES, *holds.PRE_GUARD_RULES, *holds.POST_GUARD_RULES)
 ]
-SAFETY = (ROOT / "docs/internals/safety.md").read_text()
+SAFETY_PAGE = (ROOT / "docs/internals/safety.md").read_text()
 
 
 def test_table_of_obstacles_names_exactly_the_planners_rules() -> None:
-    table = SAFETY.partition("| obstacle | rule |")[2].partition("\n\n")[0]
+    table = SAFETY_PAGE.partition("| obstacle | rule |")[2].partition("\n\n")[0]
     rule_column = " ".join(row.split("|")[2] for row in table.splitlines()[1:])
     assert set(re.findall(r"`(\w+)`", rule_column)) == set(RULES)
 
 
 def test_safety_rules_give_the_order_in_which_the_rules_apply() -> None:
-    order = SAFETY.partition("changes/holds.py`")[2].partition("\n\n")[0]
+    order = SAFETY_PAGE.partition("changes/holds.py`")[2].partition("\n\n")[0]
     assert re.findall(r"`(\w+)`", order) == RULES
 
 

@@ -10,40 +10,40 @@ from dnslb.decide.changes.record_diff import earlier_possible_values
 from dnslb.decide.events_and_actions import LeaseChanged, ZonesPossiblyChanged
 from dnslb.decide.status import explanations
 from dnslb.model.dns.records import Failure, RRsetKey
-from dnslb.model.state.stored_state import EARLIER_MAX, OwnedRRset
+from dnslb.model.state.stored_state import UNCONFIRMED_MAX, OwnedRRset
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
 WWW = "www.example.org"
-A, B, C, D, FOREIGN = *(f"192.0.2.{i}" for i in range(1, 5)), "203.0.113.9"
+A, B, C, D, FOREIGN_IP = *(f"192.0.2.{i}" for i in range(1, 5)), "203.0.113.9"
 
 
 def test_unmanaged_record_is_not_adopted_while_health_is_unknown() -> None:
     """With unknown health, the desired set equals the existing one, which does not make it ours."""
     sim = ControllerSim(settings(balancer(WWW, A, B)))
-    sim.publish(WWW, FOREIGN)
+    sim.publish(WWW, FOREIGN_IP)
     sim.start()
     sim.vote_all("up")
-    assert not sim.held()
+    assert not sim.held_ids()
     sim.wait(5)
-    assert sim.dns(WWW) == (FOREIGN,)
+    assert sim.dns(WWW) == (FOREIGN_IP,)
     assert sim.kinds() == ["held-first-contact"]
-    assert sim.command("approve", *sim.held()).ok
+    assert sim.command("approve", *sim.held_ids()).ok
     assert sim.dns(WWW) == (A, B)
 
 
 def test_unmanaged_record_is_not_adopted_while_all_endpoints_are_down() -> None:
     sim = ControllerSim(settings(balancer(WWW, A, B)))
-    sim.publish(WWW, FOREIGN)
+    sim.publish(WWW, FOREIGN_IP)
     sim.start()
     sim.vote_all("down")
     sim.wait(1)
     sim.vote_all("up")
     sim.wait(5)
-    assert sim.dns(WWW) == (FOREIGN,)
+    assert sim.dns(WWW) == (FOREIGN_IP,)
     assert sim.kinds() == ["held-first-contact"]
 
 
-@pytest.mark.parametrize("edit", [(A,), (FOREIGN,), ()])
+@pytest.mark.parametrize("edit", [(A,), (FOREIGN_IP,), ()])
 def test_external_edit_while_health_is_unknown_is_still_drift(edit: tuple[str, ...]) -> None:
     """The drift policy still applies when health is known again."""
     sim = ControllerSim(settings(balancer(WWW, A, B), drift="hold")).start()
@@ -63,7 +63,7 @@ def drifted_sim(policy: str, **options: object) -> ControllerSim:
     sim = ControllerSim(settings(balancer(WWW, A, B), drift=policy, **options)).start()
     sim.vote_all("up")
     sim.wait(5)
-    sim.publish(WWW, A, FOREIGN)
+    sim.publish(WWW, A, FOREIGN_IP)
     sim.command("sync")
     return sim
 
@@ -71,7 +71,7 @@ def drifted_sim(policy: str, **options: object) -> ControllerSim:
 def test_drift_is_reverted_and_given_as_the_reason_for_the_change() -> None:
     sim = drifted_sim("restore")
     assert sim.dns(WWW) == (A, B)
-    change = sim.applied[-1].changes[0]
+    change = sim.applied_plans[-1].changes[0]
     assert change.cause == "drift"
     assert "reverting a change made outside dnslb" in change.reason
 
@@ -79,10 +79,10 @@ def test_drift_is_reverted_and_given_as_the_reason_for_the_change() -> None:
 @pytest.mark.parametrize(
     ("addresses", "expected"),
     [
-        ((A, FOREIGN), f" to {A}, {FOREIGN}"),
+        ((A, FOREIGN_IP), f" to {A}, {FOREIGN_IP}"),
         ((), " (it was deleted)"),
-        ((A, B, C, D, FOREIGN), f" (it has {FOREIGN})"),
-        ((A, B, C, FOREIGN), f" (it has {FOREIGN} instead of {D})"),
+        ((A, B, C, D, FOREIGN_IP), f" (it has {FOREIGN_IP})"),
+        ((A, B, C, FOREIGN_IP), f" (it has {FOREIGN_IP} instead of {D})"),
         ((A, B, C), f" to {A}, {B}, {C}"),
         ((A, B, C, D), " (it has a different TTL)"),
     ],
@@ -98,11 +98,11 @@ def test_an_older_serial_is_raised_though_no_address_differs() -> None:
     sim = ControllerSim(settings(balancer(WWW, A, B), balancer("api.example.org", A))).start()
     sim.vote_all("up")
     sim.wait(5)
-    plan_count = len(sim.applied)
-    sim.serial_fell = True
+    plan_count = len(sim.applied_plans)
+    sim.serial_decreased = True
     sim.command("sync")
     sim.wait(5)
-    (plan,) = sim.applied[plan_count:]
+    (plan,) = sim.applied_plans[plan_count:]
     (change,) = plan.changes
     assert change.before == change.after
     assert "serial" in change.reason
@@ -114,21 +114,21 @@ def test_older_serial_is_not_raised_when_writing_is_not_allowed(cause: str) -> N
     drift = "report" if cause == "report" else "restore"
     sim = ControllerSim(settings(balancer(WWW, A, B), drift=drift))
     if cause == "nothing of ours":
-        sim.publish(WWW, FOREIGN)
+        sim.publish(WWW, FOREIGN_IP)
     sim.start()
     sim.vote_all("up")
     sim.wait(5)
     if cause == "pause":
         assert sim.command("pause", reason="a test").ok
-    plan_count = len(sim.applied)
-    sim.serial_fell = True
+    plan_count = len(sim.applied_plans)
+    sim.serial_decreased = True
     sim.command("sync")
     sim.wait(5)
-    assert sim.applied[plan_count:] == []
+    assert sim.applied_plans[plan_count:] == []
     if cause == "pause":
         assert sim.command("resume").ok
         sim.wait(5)
-        assert len(sim.applied) == plan_count + 1
+        assert len(sim.applied_plans) == plan_count + 1
 
 
 @pytest.mark.parametrize("subject", [WWW, "example.org"])
@@ -148,20 +148,20 @@ def test_sync_immediately_reverts_the_edit_of_a_competing_writer(subject: str) -
 def test_report_policy_alerts_on_drift_without_reverting_it() -> None:
     sim = drifted_sim("report")
     sim.wait(3600)
-    assert sim.dns(WWW) == (A, FOREIGN)
+    assert sim.dns(WWW) == (A, FOREIGN_IP)
     assert sim.kinds() == ["drift"]
 
 
 def test_drift_approval_is_valid_for_one_repair_only() -> None:
     """The write consumes the approval, so the same edit a minute later is held again."""
     sim = drifted_sim("hold")
-    assert sim.dns(WWW) == (A, FOREIGN)
-    assert sim.command("approve", *sim.held()).ok
+    assert sim.dns(WWW) == (A, FOREIGN_IP)
+    assert sim.command("approve", *sim.held_ids()).ok
     assert sim.dns(WWW) == (A, B)
     assert not sim.state.operator.approvals
-    sim.publish(WWW, A, FOREIGN)
+    sim.publish(WWW, A, FOREIGN_IP)
     sim.command("sync")
-    assert sim.dns(WWW) == (A, FOREIGN)
+    assert sim.dns(WWW) == (A, FOREIGN_IP)
     assert {*sim.kinds()} == {"held-drift", "drift-restored"}
 
 
@@ -174,7 +174,7 @@ def test_adding_and_removing_the_same_address_have_different_change_ids() -> Non
         sim.wait(5)
         sim.publish(WWW, *edit)
         sim.command("sync")
-        return sim.held()
+        return sim.held_ids()
 
     adding, removing = held_ids("up", A), held_ids("down", A, B)
     assert len(adding) == len(removing) == 1
@@ -184,25 +184,25 @@ def test_adding_and_removing_the_same_address_have_different_change_ids() -> Non
 def test_approved_adoption_bypasses_the_guard_and_consumes_the_approval() -> None:
     """An approved change is written as approved, however small the budget."""
     sim = ControllerSim(settings(balancer(WWW, A, B, max_withdraw=0.0)))
-    sim.publish(WWW, FOREIGN, "203.0.113.10")
+    sim.publish(WWW, FOREIGN_IP, "203.0.113.10")
     sim.start()
     sim.vote_all("up")
     sim.wait(5)
     assert sim.kinds() == ["held-first-contact"]
-    assert sim.command("approve", *sim.held()).ok
+    assert sim.command("approve", *sim.held_ids()).ok
     assert sim.dns(WWW) == (A, B)
     assert not sim.state.operator.approvals
-    assert not sim.held()
+    assert not sim.held_ids()
 
 
 def test_change_reason_mentions_that_it_replaces_an_unmanaged_record() -> None:
     sim = ControllerSim(settings(balancer(WWW, A), adopt_existing=True))
-    sim.publish(WWW, FOREIGN)
+    sim.publish(WWW, FOREIGN_IP)
     sim.start()
     sim.vote_all("up")
     sim.wait(5)
-    reason = sim.applied[-1].changes[0].reason
-    assert f"withdraws {FOREIGN}: replacing an unmanaged record" in reason
+    reason = sim.applied_plans[-1].changes[0].reason
+    assert f"withdraws {FOREIGN_IP}: replacing an unmanaged record" in reason
 
 
 def test_a_write_whose_outcome_is_unknown_is_never_taken_for_drift() -> None:
@@ -211,7 +211,7 @@ def test_a_write_whose_outcome_is_unknown_is_never_taken_for_drift() -> None:
         sim = ControllerSim(settings(balancer(WWW, A, B), drift="report")).start()
         sim.vote_all("up")
         sim.wait(5)
-        sim.lose_answers(landed, 2)
+        sim.lose_responses(landed, 2)
         sim.vote_all({A: "down"})
         sim.vote_all({A: "up"})
         sim.wait(60)
@@ -228,12 +228,12 @@ def test_desired_state_reverting_during_an_in_flight_write_is_not_drift(
     sim = ControllerSim(settings(balancer(WWW, A, B), drift=drift, upload_interval_s=1.0)).start()
     sim.vote_all("up")
     sim.wait(5)
-    sim.slow = True
+    sim.hold_writes = True
     sim.vote_all({A: "down"})
-    (pending_plan,) = sim.waiting
+    (pending_plan,) = sim.queued_plans
     sim.command("force-up", A, lb=WWW)
-    sim.waiting, sim.slow = [], False
-    sim.lose_answers(landed)
+    sim.queued_plans, sim.hold_writes = [], False
+    sim.lose_responses(landed)
     sim.feed(sim._write(pending_plan))
     sim.wait(60)
     assert sim.dns(WWW) == (A, B)
@@ -251,12 +251,12 @@ def test_new_desired_state_during_an_in_flight_write_is_not_drift(
     sim = ControllerSim(settings(balancer(WWW, A, B, C), drift=drift)).start()
     sim.vote_all("up")
     sim.wait(5)
-    sim.slow = True
+    sim.hold_writes = True
     sim.vote_all({A: "down"})
     sim.wait(4)
     sim.vote_all({B: "down"})
-    sim.slow = False
-    sim.lose_answers(landed)
+    sim.hold_writes = False
+    sim.lose_responses(landed)
     sim.finish_writes()
     if loses_lease:
         sim.feed(LeaseChanged(None))
@@ -266,7 +266,7 @@ def test_new_desired_state_during_an_in_flight_write_is_not_drift(
     assert not [text for kind, text in sim.log if "outside dnslb" in text]
 
 
-def overlapping(drift: str = "report") -> ControllerSim:
+def overlapping_writes_sim(drift: str = "report") -> ControllerSim:
     """Return a simulation with two overlapping writes.
 
     A, B and C are published. A fails, and B fails while that write is in flight. The second write
@@ -275,12 +275,12 @@ def overlapping(drift: str = "report") -> ControllerSim:
     sim = ControllerSim(settings(balancer(WWW, A, B, C, max_withdraw=1.0), drift=drift)).start()
     sim.vote_all("up")
     sim.wait(5)
-    sim.slow = True
+    sim.hold_writes = True
     sim.vote_all({A: "down"})
     sim.wait(4)
     sim.vote_all({B: "down"})
     sim.wait(4)
-    assert [[c.after and c.after.values for c in p.changes] for p in sim.waiting] == [
+    assert [[c.after and c.after.values for c in p.changes] for p in sim.queued_plans] == [
         [(B, C)],
         [(C,)],
     ]
@@ -304,7 +304,7 @@ def test_new_leader_does_not_treat_in_flight_writes_of_the_old_leader_as_drift(
     """The leader fails with two writes of one RRset in flight, of which any may have been
     applied.
     """
-    sim = overlapping(drift)
+    sim = overlapping_writes_sim(drift)
     sim.publish(WWW, *landed)
     successor = successor_of(sim)
     assert successor.dns(WWW) == (C,)
@@ -318,20 +318,20 @@ def test_confirming_one_write_keeps_the_stored_intent_of_a_later_write(b_state: 
 
     The second may no longer be desired, because B has recovered.
     """
-    sim = overlapping("report")
-    first, sim.waiting = sim.waiting[0], []
+    sim = overlapping_writes_sim("report")
+    first, sim.queued_plans = sim.queued_plans[0], []
     sim.vote_all({B: b_state})
     sim.wait(400)
     sim.feed(sim._write(first))
-    assert first in sim.applied
+    assert first in sim.applied_plans
     owned_rrset = sim.state.checkpoint.owned[RRsetKey(WWW, "A")]
     assert owned_rrset.values == (B, C)
     assert (C,) in owned_rrset.possible_values
 
 
 def test_record_that_matches_no_in_flight_write_is_still_drift() -> None:
-    sim = overlapping("report")
-    sim.publish(WWW, A, FOREIGN)
+    sim = overlapping_writes_sim("report")
+    sim.publish(WWW, A, FOREIGN_IP)
     assert "drift" in successor_of(sim).kinds()
 
 
@@ -348,7 +348,7 @@ def test_write_intents_that_were_never_applied_are_forgotten() -> None:
         sim.vote_all({A: "up", B: "up", C: "up"} | {dead: "down"})
         sim.wait(30)
     [owned] = sim.state.checkpoint.owned.values()
-    assert len(owned.earlier) <= EARLIER_MAX
+    assert len(owned.earlier) <= UNCONFIRMED_MAX
     sim.refuse_writes(None)
     sim.vote_all("up")
     sim.wait(400)
@@ -408,4 +408,4 @@ def test_records_shadowed_by_another_zone_stay_owned() -> None:
     sim.hidden = frozenset()
     sim.wait(301)
     assert sim.dns(WWW) == ()
-    assert sim.held() == []
+    assert sim.held_ids() == []

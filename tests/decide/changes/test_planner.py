@@ -26,9 +26,9 @@ def test_held_withdrawal_of_a_healthy_standby_keeps_one_change_id() -> None:
     sim.vote_all({A: "up"})
     sim.wait(5)
     assert sim.dns(WWW) == (A, C)
-    (held_id,) = sim.held()
+    (held_id,) = sim.held_ids()
     sim.wait(600)
-    assert sim.held() == [held_id]
+    assert sim.held_ids() == [held_id]
     assert sim.command("approve", held_id).ok
     assert sim.dns(WWW) == (A,)
 
@@ -47,7 +47,7 @@ def test_a_record_is_not_withdrawn_while_the_aaaa_record_is_unmanaged() -> None:
     assert sim.dns(WWW) == (A,)
     assert sim.dns(WWW, "AAAA") == ("2001:db8::bad",)
     assert set(sim.kinds()) >= {"held-first-contact", "would-empty"}
-    assert sim.command("approve", *sim.held()).ok
+    assert sim.command("approve", *sim.held_ids()).ok
     assert not sim.dns(WWW)
     assert sim.dns(WWW, "AAAA") == (ipv6,)
 
@@ -59,10 +59,10 @@ def test_new_reason_for_an_in_flight_change_causes_no_second_write() -> None:
     sim = ControllerSim(settings(lb)).start()
     sim.vote_all("up")
     sim.wait(5)
-    sim.slow = True
+    sim.hold_writes = True
     sim.vote_all({A: "down"})
     sim.vote_all({C: "down"})
-    assert len(sim.waiting) == 1
+    assert len(sim.queued_plans) == 1
     sim.finish_writes()
     assert sim.dns(WWW) == (B,)
     assert "zone-error" not in sim.kinds()
@@ -74,11 +74,11 @@ def test_approval_stays_valid_when_one_held_address_is_forced_down() -> None:
     sim.vote_all("up")
     sim.wait(5)
     sim.vote_all({A: "down", B: "down", C: "down"})
-    sim.slow = True
+    sim.hold_writes = True
     assert sim.command("force-down", B).ok
     assert sim.dns(WWW) == (B, C, D)
-    assert sim.command("approve", *sim.held()).ok
-    after = sim.waiting[-1].changes[0].after
+    assert sim.command("approve", *sim.held_ids()).ok
+    after = sim.queued_plans[-1].changes[0].after
     assert after is not None
     assert after.values == (D,)
 
@@ -107,5 +107,5 @@ def test_a_dry_run_sends_nothing_even_with_a_lease() -> None:
     sim = ControllerSim(settings(balancer(WWW, A, B), dry_run=True)).start()
     sim.vote_all("up")
     sim.wait(60)
-    assert (sim.applied, sim.records) == ([], {})
+    assert (sim.applied_plans, sim.records) == ([], {})
     assert [change.after for change in sim.status.changes] == [(A, B)]

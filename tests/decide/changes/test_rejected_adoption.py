@@ -19,7 +19,7 @@ TTL = 30
 pytestmark = pytest.mark.parametrize("has_name", [True, False], ids=["named", "only-id"])
 
 
-def upgraded(has_name: bool, ttl: int, *published: str, **options: object) -> ControllerSim:
+def upgraded_sim(has_name: bool, ttl: int, *published: str, **options: object) -> ControllerSim:
     """Start with the rejection that an earlier release stored for the change to ``WWW``."""
     diff_lines = [*(f"- {one}" for one in published), f"+ {A}", f"+ {B}", f"ttl {TTL}"]
     id_ = held_change_id("first-contact", "example.org", KEY, diff_lines, 0)
@@ -41,7 +41,7 @@ def upgraded(has_name: bool, ttl: int, *published: str, **options: object) -> Co
 def test_rejected_change_stays_rejected_until_it_is_approved(
     has_name: bool, ttl: int, published: tuple[str, ...]
 ) -> None:
-    sim = upgraded(has_name, ttl, *published)
+    sim = upgraded_sim(has_name, ttl, *published)
     assert sim.records[KEY] == (ttl, published)
     assert sim.records[RRsetKey(API, "A")] == (TTL, (A, B)), "other names are adopted"
     assert sim.kinds() == ["dropped"]
@@ -50,7 +50,7 @@ def test_rejected_change_stays_rejected_until_it_is_approved(
 
 
 def test_failure_and_recovery_do_not_apply_a_rejected_ttl(has_name: bool) -> None:
-    sim = upgraded(has_name, 3600, A, B)
+    sim = upgraded_sim(has_name, 3600, A, B)
     sim.vote_all({B: "down"})
     sim.wait(40)
     assert {"held-first-contact", "failover-blocked"} <= {*sim.kinds()}
@@ -61,13 +61,13 @@ def test_failure_and_recovery_do_not_apply_a_rejected_ttl(has_name: bool) -> Non
 
 
 def test_adopt_existing_applies_a_rejected_change(has_name: bool) -> None:
-    sim = upgraded(has_name, 3600, A, B, adopt_existing=True)
+    sim = upgraded_sim(has_name, 3600, A, B, adopt_existing=True)
     assert sim.records[KEY] == (TTL, (A, B))
     assert not sim.state.operator.dropped
 
 
 def test_record_that_is_edited_to_match_is_adopted(has_name: bool) -> None:
-    sim = upgraded(has_name, 3600, A, B)
+    sim = upgraded_sim(has_name, 3600, A, B)
     sim.publish(WWW, A, B, ttl=TTL)
     sim.command("sync")
     sim.vote_all({B: "down"})

@@ -13,7 +13,7 @@ from tests.decide.controller_sim import balancer
 @pytest.mark.parametrize("rtypes", [("A",), ("A", "AAAA")])
 def test_adopt_existing_creates_a_name_that_keeps_its_record_types(rtypes: tuple[str, ...]) -> None:
     sim = start_sim(balancer(SHOP, A, V6), rtypes=rtypes)
-    assert (sim.dns(SHOP), sim.dns(SHOP, "AAAA"), sim.held()) == ((A,), (V6,), [])
+    assert (sim.dns(SHOP), sim.dns(SHOP, "AAAA"), sim.held_ids()) == ((A,), (V6,), [])
 
 
 @pytest.mark.parametrize(
@@ -47,19 +47,19 @@ def test_adding_a_record_at_the_name_ends_the_hold() -> None:
     sim = start_sim(balancer(SHOP, A))
     sim.records[RRsetKey(SHOP, "MX")] = (60, ())
     sim.feed(ZonesPossiblyChanged((ZONE,)))
-    assert (sim.dns(SHOP), sim.held()) == ((A,), [])
+    assert (sim.dns(SHOP), sim.held_ids()) == ((A,), [])
 
 
 def test_name_is_not_held_once_a_sibling_record_stops_the_wildcard_matching() -> None:
     sim = start_sim(balancer(f"a.{SHOP}", A), balancer(f"b.{SHOP}", A))
-    sim.command("approve", sim.held()[0])
+    sim.command("approve", sim.held_ids()[0])
     sim.wait(2)
-    assert (len(sim.records), sim.held()) == (2, [])
+    assert (len(sim.records), sim.held_ids()) == (2, [])
 
 
 def test_externally_removed_record_is_restored_without_approval() -> None:
     sim = start_sim(balancer(SHOP, A))
-    sim.command("approve", *sim.held())
+    sim.command("approve", *sim.held_ids())
     sim.publish(SHOP)
     sim.feed(ZonesPossiblyChanged((ZONE,)))
     assert sim.dns(SHOP) == (A,)
@@ -67,7 +67,7 @@ def test_externally_removed_record_is_restored_without_approval() -> None:
 
 def test_name_that_was_emptied_while_all_was_down_recovers_without_approval() -> None:
     sim = start_sim(balancer(SHOP, A, when_all_down="none", max_withdraw=1.0))
-    sim.command("approve", *sim.held())
+    sim.command("approve", *sim.held_ids())
     sim.vote_all("down")
     sim.wait(400)
     assert sim.dns(SHOP) == ()

@@ -13,7 +13,7 @@ ZONE, SHOP = "example.org", "shop.example.org"
 A, V6 = "192.0.2.1", "2001:db8::1"
 
 
-class WithWildcard(ControllerSim):
+class WildcardSim(ControllerSim):
     rtypes: tuple[str, ...] = ("A", "AAAA", "MX")
 
     def _read(self, zone: str, names: frozenset[str]) -> ZoneReading | Failure:
@@ -24,9 +24,9 @@ class WithWildcard(ControllerSim):
 
 
 def start_sim(
-    *balancers: LoadBalancer, rtypes: tuple[str, ...] = WithWildcard.rtypes, adopt: bool = True
+    *balancers: LoadBalancer, rtypes: tuple[str, ...] = WildcardSim.rtypes, adopt: bool = True
 ) -> ControllerSim:
-    sim = WithWildcard(settings(*balancers, adopt_existing=adopt))
+    sim = WildcardSim(settings(*balancers, adopt_existing=adopt))
     sim.rtypes = rtypes
     sim.start()
     sim.vote_all("up")

@@ -7,7 +7,7 @@ from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.decision_settings import GuardSettings
 
-Held = dict[RRsetKey, frozenset[str]]
+HeldAddresses = dict[RRsetKey, frozenset[str]]
 
 
 def apply_limits(
@@ -16,8 +16,8 @@ def apply_limits(
     published: dict[str, int],
     limits: GuardSettings,
     now: Now,
-) -> Held:
-    held: Held = {}
+) -> HeldAddresses:
+    held: HeldAddresses = {}
     for _ in guard.apply_limits(withdrawals, published, limits, now, held):
         pass
     return held

@@ -18,8 +18,8 @@ from tests.doubles.name_tables import (
 
 NAMES = [f"app{i}.{DOMAIN}" for i in range(5)]
 A, B, C, D = ADDRESSES = tuple(f"192.0.2.{i}" for i in (1, 2, 3, 4))
-OTHER, X, Y = "www.example.org", "198.51.100.1", "198.51.100.2"
-BROKEN = dict.fromkeys((A, B, C), "down")
+OTHER_NAME, X, Y = "www.example.org", "198.51.100.1", "198.51.100.2"
+ALL_DOWN = dict.fromkeys((A, B, C), "down")
 
 
 def set_path(sim, path, votes):
@@ -35,7 +35,7 @@ def set_path(sim, path, votes):
 
 def start_sim(path="", policy=None, **options):
     tables = (name_table(policy=policy),)
-    sim = ControllerSim(settings(balancer(OTHER, X, Y), name_tables=tables, **options)).start()
+    sim = ControllerSim(settings(balancer(OTHER_NAME, X, Y), name_tables=tables, **options)).start()
     set_path(sim, path, "up")
     return sim
 
@@ -43,18 +43,18 @@ def start_sim(path="", policy=None, **options):
 @pytest.mark.parametrize(("old_path", "new_path"), [("", "/typo"), ("/ok", "/typo"), ("/ok", "")])
 def test_other_name_fails_over_after_a_bad_path(old_path, new_path):
     sim = start_sim(old_path)
-    set_path(sim, new_path, BROKEN)
+    set_path(sim, new_path, ALL_DOWN)
     sim.vote_all({X: "down"})
-    assert (sim.dns(OTHER), sim.dns(NAMES[-1]), sim.held()) == ((Y,), (D,), [])
+    assert (sim.dns(OTHER_NAME), sim.dns(NAMES[-1]), sim.held_ids()) == ((Y,), (D,), [])
 
 
 def test_new_leader_knows_that_the_path_changed():
     old_sim = start_sim("/ok")
     set_path(old_sim, "/typo", "unknown")
     sim = ControllerSim(old_sim.settings, records=old_sim.records, state=old_sim.state).start()
-    sim.vote_all({**BROKEN, D: "up", X: "up", Y: "up"})
+    sim.vote_all({**ALL_DOWN, D: "up", X: "up", Y: "up"})
     sim.vote_all({X: "down"})
-    assert (sim.dns(OTHER), sim.dns(NAMES[-1]), sim.held()) == ((Y,), (D,), [])
+    assert (sim.dns(OTHER_NAME), sim.dns(NAMES[-1]), sim.held_ids()) == ((Y,), (D,), [])
 
 
 @pytest.mark.parametrize("restarts", [False, True])
@@ -63,22 +63,22 @@ def test_failures_count_again_once_the_path_has_passed(restarts):
     set_path(sim, "/ok", "up")
     if restarts:
         sim = ControllerSim(sim.settings, records=sim.records, state=sim.state).start()
-    sim.vote_all({**BROKEN, D: "up", X: "up", Y: "up"})
+    sim.vote_all({**ALL_DOWN, D: "up", X: "up", Y: "up"})
     assert sum(len(sim.dns(name)) for name in NAMES) == 20 - 11
 
 
 def test_limit_of_the_name_still_holds_without_using_the_total():
     sim = start_sim(policy=Policy(max_withdraw=0.5), guard=GuardSettings(0.25))
-    set_path(sim, "/typo", BROKEN)
+    set_path(sim, "/typo", ALL_DOWN)
     sim.vote_all({X: "down"})
     sim.wait(100)
-    assert (sim.dns(OTHER), sim.dns(NAMES[0]), len(sim.held())) == ((Y,), (C, D), 5)
-    assert sim.command("approve", *sim.held()).ok
+    assert (sim.dns(OTHER_NAME), sim.dns(NAMES[0]), len(sim.held_ids())) == ((Y,), (C, D), 5)
+    assert sim.command("approve", *sim.held_ids()).ok
     sim.wait(2)
     assert sim.dns(NAMES[0]) == (D,)
 
 
 def test_total_limit_of_zero_still_holds():
     sim = start_sim(guard=GuardSettings(0.0))
-    set_path(sim, "/typo", BROKEN)
+    set_path(sim, "/typo", ALL_DOWN)
     assert sim.dns(NAMES[0]) == ADDRESSES

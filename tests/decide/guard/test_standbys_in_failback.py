@@ -12,7 +12,7 @@ A, B, C, V6 = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::2"
 NAMES = [f"n{i}.example.org" for i in range(10)]
 
 
-def tiers(*addresses: str, total: float = 0.5, **policy: object) -> Settings:
+def tiered_settings(*addresses: str, total: float = 0.5, **policy: object) -> Settings:
     """Return ten names that have ``addresses`` in order of priority."""
     hosts = [f"[{a}]" if ":" in a else a for a in addresses]
     endpoints = [endpoint(f"tcp://{host}:80", priority=p) for p, host in enumerate(hosts)]
@@ -20,7 +20,7 @@ def tiers(*addresses: str, total: float = 0.5, **policy: object) -> Settings:
     return settings(*lbs, guard=GuardSettings(total))
 
 
-def published(sim: ControllerSim) -> set[tuple[str, ...]]:
+def published_addresses(sim: ControllerSim) -> set[tuple[str, ...]]:
     return {sim.dns(name) + sim.dns(name, "AAAA") for name in NAMES}
 
 
@@ -31,122 +31,122 @@ def start_sim(config: Settings, **votes: str) -> ControllerSim:
     return sim
 
 
-def failed_over(config: Settings) -> ControllerSim:
+def failed_over_sim(config: Settings) -> ControllerSim:
     """Return a simulation in which A has failed, and the operator has approved the failover."""
     sim = start_sim(config)
     sim.vote_all({A: "down"})
-    assert sim.command("approve", *sim.held()).ok
-    assert (A,) not in published(sim)
+    assert sim.command("approve", *sim.held_ids()).ok
+    assert (A,) not in published_addresses(sim)
     return sim
 
 
 @pytest.mark.parametrize("outage_s", [5, 1200])
 @pytest.mark.parametrize("standby", [B, V6])
 def test_names_return_to_their_recovered_primary(outage_s: float, standby: str) -> None:
-    sim = failed_over(tiers(A, standby))
+    sim = failed_over_sim(tiered_settings(A, standby))
     sim.wait(outage_s)
     sim.vote_all({A: "up"})
-    assert (published(sim), sim.kinds()) == ({(A,)}, [])
+    assert (published_addresses(sim), sim.kinds()) == ({(A,)}, [])
 
 
 def test_failback_is_not_held_if_the_primary_recovers_while_the_failover_is_written() -> None:
     endpoints = [endpoint(f"tcp://{one}:80", priority=int(one != A)) for one in (A, B, C)]
     sim = start_sim(settings(balancer(NAMES[0], *endpoints, max_withdraw=0.5)))
-    sim.slow = True
+    sim.hold_writes = True
     sim.vote_all({A: "down"})
-    sent, sim.waiting = sim.waiting, []  # It is too late to cancel this write.
+    sent, sim.queued_plans = sim.queued_plans, []  # It is too late to cancel this write.
     sim.vote_all({A: "up"})
-    sim.waiting, sim.slow = sent, False
+    sim.queued_plans, sim.hold_writes = sent, False
     sim.finish_writes()
     sim.wait(5)
     assert (sim.dns(NAMES[0]), sim.kinds()) == ((A,), [])
 
 
 def test_failback_leaves_the_limit_to_the_next_failure() -> None:
-    sim = failed_over(tiers(A, B))
+    sim = failed_over_sim(tiered_settings(A, B))
     sim.wait(70)
     sim.vote_all({A: "up"})
     sim.vote_all({A: "down"})
-    assert len(sim.held()) == 5
+    assert len(sim.held_ids()) == 5
 
 
 @pytest.mark.parametrize("limit", [{"total": 0.0}, {"max_withdraw": 0.0}])
 def test_limit_of_zero_holds_a_failback(limit: dict[str, float]) -> None:
-    sim = failed_over(tiers(A, B, **limit))
+    sim = failed_over_sim(tiered_settings(A, B, **limit))
     sim.vote_all({A: "up"})
-    assert (published(sim), len(sim.held())) == ({(A, B)}, 10)
+    assert (published_addresses(sim), len(sim.held_ids())) == ({(A, B)}, 10)
 
 
 def test_standbys_count_if_the_primary_was_never_published() -> None:
-    sim = start_sim(tiers(A, B), **{A: "down"})
+    sim = start_sim(tiered_settings(A, B), **{A: "down"})
     sim.vote_all({A: "up"})
     sim.wait(5)
-    assert len(sim.held()) == 5
+    assert len(sim.held_ids()) == 5
 
 
 def test_standbys_count_if_the_primary_is_only_forced_up() -> None:
-    sim = failed_over(tiers(A, B))
+    sim = failed_over_sim(tiered_settings(A, B))
     sim.wait(70)
     assert sim.command("force-up", A).ok
-    assert len(sim.held()) == 5
+    assert len(sim.held_ids()) == 5
 
 
 def test_standby_of_unknown_health_counts() -> None:
-    sim = failed_over(tiers(A, B))
+    sim = failed_over_sim(tiered_settings(A, B))
     sim.wait(70)
     sim.vote_all({A: "up", B: "unknown"})
-    assert len(sim.held()) == 5
+    assert len(sim.held_ids()) == 5
 
 
 @pytest.mark.parametrize("after", [(B, A), (C, A, B)])
 def test_change_of_priorities_counts_although_an_address_failed_earlier(
     after: tuple[str, ...],
 ) -> None:
-    sim = failed_over(tiers(A, B))
+    sim = failed_over_sim(tiered_settings(A, B))
     sim.vote_all({A: "up"})
     sim.vote_all({B: "down"})
     sim.vote_all({B: "up"})
     sim.wait(70)
-    sim.feed(SettingsChanged(tiers(*after)))
+    sim.feed(SettingsChanged(tiered_settings(*after)))
     sim.vote_all("up")
     sim.wait(5)
-    assert len(sim.held()) == 5
+    assert len(sim.held_ids()) == 5
 
 
 def test_failback_after_maintenance_under_a_drain_is_not_held() -> None:
-    sim = start_sim(tiers(A, B))
+    sim = start_sim(tiered_settings(A, B))
     assert sim.command("drain", A).ok
     for vote in ("down", "up"):
         sim.vote_all({A: vote})
         sim.wait(5)
     assert sim.command("clear", A).ok
-    assert published(sim) == {(A,)}
+    assert published_addresses(sim) == {(A,)}
 
 
 def test_new_leader_knows_the_failover_that_it_followed() -> None:
-    leader = start_sim(tiers(A, B))
+    leader = start_sim(tiered_settings(A, B))
     follower = ControllerSim(leader.settings, records=leader.records, state=leader.state).start(
         lease=False
     )
     follower.vote_all("up")
     leader.vote_all({A: "down"})
-    assert leader.command("approve", *leader.held()).ok
+    assert leader.command("approve", *leader.held_ids()).ok
     follower.state = leader.state
     follower.feed(StateLoaded(leader.state, 0.0))
     follower.vote_all({A: "down"})
     follower.wait(1200)
     follower.feed(LeaseChanged(follower.lease(term=2)))
     follower.vote_all({A: "up"})
-    assert published(follower) == {(A,)}
+    assert published_addresses(follower) == {(A,)}
 
 
 def test_restarted_instance_knows_the_recent_failovers() -> None:
-    old_sim = start_sim(tiers(A, B, total=1.0))
+    old_sim = start_sim(tiered_settings(A, B, total=1.0))
     old_sim.vote_all({A: "down"})
-    sim = ControllerSim(tiers(A, B), records=old_sim.records, state=old_sim.state).start()
+    sim = ControllerSim(tiered_settings(A, B), records=old_sim.records, state=old_sim.state).start()
     sim.vote_all("up")
     sim.wait(5)
-    assert published(sim) == {(A,)}
+    assert published_addresses(sim) == {(A,)}
 
 
 @pytest.mark.parametrize("outage_s", [5, 1200])
@@ -154,20 +154,20 @@ def test_restarted_instance_knows_the_recent_failovers() -> None:
 def test_fallback_leaves_without_approval_when_an_endpoint_recovers(
     outage_s: float, fallback: tuple[str, ...]
 ) -> None:
-    sim = failed_over(tiers(A, when_all_down="fallback", fallback=fallback))
+    sim = failed_over_sim(tiered_settings(A, when_all_down="fallback", fallback=fallback))
     sim.wait(outage_s)
     sim.vote_all({A: "up"})
-    assert (published(sim), sim.kinds()) == ({(A,)}, [])
+    assert (published_addresses(sim), sim.kinds()) == ({(A,)}, [])
 
 
 @pytest.mark.parametrize("limit", [{"total": 0.0}, {"max_withdraw": 0.0}])
 def test_limit_of_zero_holds_the_fallback(limit: dict[str, float]) -> None:
-    sim = failed_over(tiers(A, when_all_down="fallback", fallback=(B,), **limit))
+    sim = failed_over_sim(tiered_settings(A, when_all_down="fallback", fallback=(B,), **limit))
     sim.vote_all({A: "up"})
-    assert (published(sim), len(sim.held())) == ({(A, B)}, 10)
+    assert (published_addresses(sim), len(sim.held_ids())) == ({(A, B)}, 10)
 
 
 def test_failed_endpoint_counts_although_it_is_also_the_fallback() -> None:
-    sim = start_sim(tiers(A, B, when_all_down="fallback", fallback=(A,)))
+    sim = start_sim(tiered_settings(A, B, when_all_down="fallback", fallback=(A,)))
     sim.vote_all({A: "down"})
-    assert len(sim.held()) == 5
+    assert len(sim.held_ids()) == 5

@@ -132,32 +132,32 @@ def test_unread_zones_count_toward_the_total_with_their_last_written_records() -
     new_sim.hold_reads = True
     new_sim.start(guard_age_s=100)
     new_sim.vote_all({lb.addresses[j]: "down" if j < 7 else "up" for lb in lbs for j in range(8)})
-    assert len(new_sim.reads_held) == 5
-    while new_sim.reads_held:
+    assert len(new_sim.pending_reads) == 5
+    while new_sim.pending_reads:
         new_sim.finish_read()
         new_sim.wait(1)
     assert sum(len(values) for _, values in new_sim.records.values()) == 20
 
 
-def twenty() -> ControllerSim:
-    sim = ControllerSim(settings(balancer(NAME, *TWENTY))).start()
+def twenty_address_sim() -> ControllerSim:
+    sim = ControllerSim(settings(balancer(NAME, *TWENTY_IPS))).start()
     sim.vote_all("up")
     sim.wait(5)
     return sim
 
 
 NAME = "www.example.org"
-TWENTY = [f"192.0.2.{number}" for number in range(1, 21)]
+TWENTY_IPS = [f"192.0.2.{number}" for number in range(1, 21)]
 
 
 def test_a_rolling_restart_is_not_held() -> None:
     """More addresses are withdrawn within a minute than the limit allows at once, but each
     recovers.
     """
-    sim = twenty()
-    for address in TWENTY:
+    sim = twenty_address_sim()
+    for address in TWENTY_IPS:
         sim.vote_all({address: "down"})
-        assert set(sim.dns(NAME)) == {*TWENTY} - {address}
+        assert set(sim.dns(NAME)) == {*TWENTY_IPS} - {address}
         sim.wait(0.5)
         sim.vote_all({address: "up"})
         sim.wait(1.5)
@@ -168,7 +168,7 @@ def test_storm_of_failing_checks_withdraws_at_most_half(recovery_rate: float) ->
     """This also holds if addresses recover meanwhile, so that they no longer count."""
     rng = random.Random(7)
     for _ in range(5):
-        sim, state = twenty(), dict.fromkeys(TWENTY, "up")
+        sim, state = twenty_address_sim(), dict.fromkeys(TWENTY_IPS, "up")
         fewest, withdrawn = 20, set()
         for _ in range(59):
             flips = {
@@ -179,7 +179,7 @@ def test_storm_of_failing_checks_withdraws_at_most_half(recovery_rate: float) ->
             state |= flips
             sim.vote_all(flips)
             published = set(sim.dns(NAME))
-            withdrawn |= {*TWENTY} - published
+            withdrawn |= {*TWENTY_IPS} - published
             fewest = min(fewest, len(published))
             sim.wait(1)
         assert fewest == 10
@@ -188,15 +188,15 @@ def test_storm_of_failing_checks_withdraws_at_most_half(recovery_rate: float) ->
 
 def test_the_total_limit_holds_for_addresses_that_came_after_the_window_opened() -> None:
     """One of two published addresses fails, and only then are the other 18 found healthy."""
-    sim = ControllerSim(settings(balancer(NAME, *TWENTY))).start()
-    sim.vote_all(dict.fromkeys(TWENTY[:2], "up"))
+    sim = ControllerSim(settings(balancer(NAME, *TWENTY_IPS))).start()
+    sim.vote_all(dict.fromkeys(TWENTY_IPS[:2], "up"))
     sim.wait(5)
-    sim.vote_all({TWENTY[0]: "down"})
-    assert sim.dns(NAME) == (TWENTY[1],)
+    sim.vote_all({TWENTY_IPS[0]: "down"})
+    assert sim.dns(NAME) == (TWENTY_IPS[1],)
     sim.vote_all("up")
     sim.wait(5)
     assert len(sim.dns(NAME)) == 20
-    sim.vote_all(dict.fromkeys(TWENTY[1:], "down"))
+    sim.vote_all(dict.fromkeys(TWENTY_IPS[1:], "down"))
     assert len(sim.dns(NAME)) == 10
 
 
@@ -206,11 +206,11 @@ def test_the_total_limit_holds_for_a_name_that_came_after_the_window_opened() ->
     sim.vote_all("up")
     sim.wait(5)
     sim.vote_all({second: "down"})
-    sim.feed(SettingsChanged(settings(first, balancer(NAME, *TWENTY))))
-    sim.vote_all(dict.fromkeys(TWENTY, "up"))
+    sim.feed(SettingsChanged(settings(first, balancer(NAME, *TWENTY_IPS))))
+    sim.vote_all(dict.fromkeys(TWENTY_IPS, "up"))
     sim.wait(5)
     assert len(sim.dns(NAME)) == 20
-    sim.vote_all(dict.fromkeys(TWENTY[1:], "down"))
+    sim.vote_all(dict.fromkeys(TWENTY_IPS[1:], "down"))
     assert len(sim.dns(NAME)) == 10
 
 

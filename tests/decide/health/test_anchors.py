@@ -28,13 +28,13 @@ def sim() -> ControllerSim:
     return new_sim
 
 
-def cut_off(sim: ControllerSim, *agents: str) -> None:
+def isolate_agents(sim: ControllerSim, *agents: str) -> None:
     for agent in agents:
         sim.vote(agent, "down")
 
 
 def test_network_loss_at_one_of_three_agents_leaves_dns_unchanged(sim) -> None:
-    cut_off(sim, "a1")
+    isolate_agents(sim, "a1")
     sim.wait(60)
     assert sim.dns("www.example.org") == ENDPOINTS
     (alert,) = sim.status.attention
@@ -47,7 +47,7 @@ def test_network_loss_at_one_of_three_agents_leaves_dns_unchanged(sim) -> None:
 
 
 def test_network_loss_at_two_of_three_agents_loses_quorum_and_freezes_dns(sim) -> None:
-    cut_off(sim, "a1", "a2")
+    isolate_agents(sim, "a1", "a2")
     sim.wait(60)
     assert sim.dns("www.example.org") == ENDPOINTS
     assert "no-quorum-of-agents" in sim.kinds()
@@ -132,7 +132,7 @@ def test_endpoints_failing_before_and_recovering_after_anchors_are_not_withdrawn
             sim.vote(agent, dict.fromkeys(seen, "up"))
         sim.wait(1)
     assert sim.kinds() == []
-    assert len(sim.applied) == 1  # nothing has left since the beginning
+    assert len(sim.applied_plans) == 1  # nothing has left since the beginning
 
 
 @pytest.mark.parametrize("is_disputed", [False, True])

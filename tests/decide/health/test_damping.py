@@ -10,11 +10,11 @@ from dnslb.model.current_time import Now
 from tests.bench.bench_flapping import PATTERNS, changes
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
-AT_ONCE = Policy(returns_at_once=True)
+IMMEDIATE_RECOVERY = Policy(returns_at_once=True)
 START = Now(1000.0, 1000.0, 1_700_000_000.0)
 
 
-def flapped(policy: Policy, times: int) -> tuple[FlapDamper, Now]:
+def damper_after_flaps(policy: Policy, times: int) -> tuple[FlapDamper, Now]:
     """Return an address that was healthy, and then flapped ``times`` times as fast as it could."""
     damper, now = FlapDamper(), START
     damper.set_state("up", now)
@@ -35,7 +35,7 @@ def flapped(policy: Policy, times: int) -> tuple[FlapDamper, Now]:
 def test_recovery_delay_is_capped_and_halves_after_ten_stable_minutes(up_after: float) -> None:
     """However often it flapped: ten quiet minutes halve the wait, from the ceiling as well."""
     policy = Policy(up_after_s=up_after)
-    damper, now = flapped(policy, 40)
+    damper, now = damper_after_flaps(policy, 40)
     assert damper.up_after_s(policy, now.mono) == UP_AFTER_S_MAX
     halved = damper.up_after_s(policy, now.mono + FLAP_WINDOW_S)
     assert UP_AFTER_S_MAX / 2 <= halved < UP_AFTER_S_MAX or halved == up_after
@@ -45,13 +45,13 @@ def test_recovery_delay_is_capped_and_halves_after_ten_stable_minutes(up_after: 
 @pytest.mark.parametrize("up_after", [0.0, 300.0, 3600.0])
 def test_delay_cap_does_not_shorten_a_longer_configured_up_after(up_after: float) -> None:
     policy = Policy(up_after_s=up_after)
-    damper, now = flapped(policy, 40)
+    damper, now = damper_after_flaps(policy, 40)
     assert damper.up_after_s(policy, now.mono) == up_after
 
 
 def test_first_publication_is_not_counted_as_a_flap() -> None:
     policy = Policy()
-    damper, now = flapped(policy, 1)
+    damper, now = damper_after_flaps(policy, 1)
     assert damper.flap_count(now.mono) == 0
     damper.set_state("down", now.later(1))
     damper.settle(policy, True, now.later(1))
@@ -62,8 +62,8 @@ def test_first_publication_is_not_counted_as_a_flap() -> None:
 def test_a_follower_counts_a_flap_once(leader_is_first: bool) -> None:
     """The leader's stored state may arrive before or after the follower sees the failure itself."""
     policy = Policy()
-    leader, now = flapped(policy, 1)
-    follower, _ = flapped(policy, 1)
+    leader, now = damper_after_flaps(policy, 1)
+    follower, _ = damper_after_flaps(policy, 1)
     now = now.later(1)
     for damper in (leader, follower)[: 1 if leader_is_first else 2]:
         damper.set_state("down", now)
@@ -79,7 +79,7 @@ def test_a_follower_counts_a_flap_once(leader_is_first: bool) -> None:
 
 def test_transitions_between_unknown_and_up_are_not_flaps() -> None:
     policy = Policy()
-    damper, now = flapped(policy, 1)
+    damper, now = damper_after_flaps(policy, 1)
     for state in ("unknown", "up") * 20:
         now = now.later(1)
         damper.set_state(state, now)
@@ -147,11 +147,13 @@ def recovery_delays(
 
 @pytest.mark.parametrize("restarts", [False, True])
 def test_stable_endpoint_recovers_immediately_and_flapping_one_is_delayed(restarts: bool) -> None:
-    assert recovery_delays(AT_ONCE, 7200, 4, restarts=restarts) == [0, 0, 0, 0]
-    assert recovery_delays(AT_ONCE, 360, 7, restarts=restarts) == pytest.approx(
+    assert recovery_delays(IMMEDIATE_RECOVERY, 7200, 4, restarts=restarts) == [0, 0, 0, 0]
+    assert recovery_delays(IMMEDIATE_RECOVERY, 360, 7, restarts=restarts) == pytest.approx(
         [0, 0.5, 1, 2, 3, 3, 3]
     )
-    assert recovery_delays(AT_ONCE, 20, 5, restarts=restarts) == pytest.approx([0, 6, 12, 24, 48])
+    assert recovery_delays(IMMEDIATE_RECOVERY, 20, 5, restarts=restarts) == pytest.approx(
+        [0, 6, 12, 24, 48]
+    )
 
 
 def test_explicit_up_after_applies_from_the_first_recovery() -> None:
@@ -161,7 +163,7 @@ def test_explicit_up_after_applies_from_the_first_recovery() -> None:
 
 
 def test_failure_under_an_override_is_not_counted_as_a_flap() -> None:
-    assert recovery_delays(AT_ONCE, 20, 9, is_overridden=True) == [0] * 9
+    assert recovery_delays(IMMEDIATE_RECOVERY, 20, 9, is_overridden=True) == [0] * 9
     assert recovery_delays(Policy(), 20, 9, is_overridden=True) == pytest.approx([3] * 9)
 
 
@@ -185,16 +187,16 @@ def test_restarting_a_drained_server_is_not_counted_as_a_flap() -> None:
 
 
 def test_failure_during_the_recovery_delay_keeps_the_flap_count_from_decaying() -> None:
-    damper, now = flapped(AT_ONCE, 3)
+    damper, now = damper_after_flaps(IMMEDIATE_RECOVERY, 3)
     damper.set_state("down", now.later(1))
-    damper.settle(AT_ONCE, True, now.later(1))
+    damper.settle(IMMEDIATE_RECOVERY, True, now.later(1))
     flaps = damper.flap_count(now.mono + 1)
     for _ in range(1000):
         now = now.later(2)
         damper.set_state("up", now)
-        assert damper.settle(AT_ONCE, False, now) is not None
+        assert damper.settle(IMMEDIATE_RECOVERY, False, now) is not None
         damper.set_state("down", now.later(1))
-        damper.settle(AT_ONCE, False, now.later(1))
+        damper.settle(IMMEDIATE_RECOVERY, False, now.later(1))
     assert damper.flap_count(now.mono + 1) == flaps
 
 
@@ -203,17 +205,17 @@ def test_follower_counts_a_failure_once(leader_is_first: bool) -> None:
     leader, follower, now = FlapDamper(), FlapDamper(), START
     for damper in (leader, follower):
         damper.set_state("up", now)
-        damper.settle(AT_ONCE, True, now)
+        damper.settle(IMMEDIATE_RECOVERY, True, now)
     for failures in range(1, 5):
         now = now.later(400)
         for damper in (leader, follower)[: 1 if leader_is_first else 2]:
             damper.set_state("down", now)
-            damper.settle(AT_ONCE, True, now)
+            damper.settle(IMMEDIATE_RECOVERY, True, now)
         if (stored := leader.to_flaps(now.mono)) is not None:
             follower.restore(stored, 0.1, now.mono + 0.1)
         now = now.later(0.1)
         follower.set_state("down", now)
-        follower.settle(AT_ONCE, True, now)
+        follower.settle(IMMEDIATE_RECOVERY, True, now)
         assert (
             follower.recent_failure_count(now.mono)
             == leader.recent_failure_count(now.mono)
@@ -222,7 +224,7 @@ def test_follower_counts_a_failure_once(leader_is_first: bool) -> None:
         now = now.later(2)
         for damper in (leader, follower):
             damper.set_state("up", now)
-            damper.settle(AT_ONCE, True, now)
+            damper.settle(IMMEDIATE_RECOVERY, True, now)
     assert follower.recent_failure_count(now.mono + FAILURE_MEMORY_S) == 0
 
 

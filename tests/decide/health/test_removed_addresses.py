@@ -22,14 +22,14 @@ from tests.decide.state.discovery_setup import (
     discovering_balancer,
 )
 
-EMPTY = "empty.example"
+EMPTY_SOURCE = "empty.example"
 
 
 def with_empty_source(lb: LoadBalancer) -> LoadBalancer:
-    return replace(lb, sources=(*lb.sources, *discovering_balancer(place=EMPTY).sources))
+    return replace(lb, sources=(*lb.sources, *discovering_balancer(place=EMPTY_SOURCE).sources))
 
 
-def serving(lb: LoadBalancer, *addresses: str) -> ControllerSim:
+def serving_sim(lb: LoadBalancer, *addresses: str) -> ControllerSim:
     sim = ControllerSim(settings(lb)).start()
     if addresses:
         discover(sim, *addresses)
@@ -44,19 +44,19 @@ def reload(sim: ControllerSim, lb: LoadBalancer) -> None:
 
 
 def checked_hosts(sim: ControllerSim) -> set[str]:
-    return {monitor.host for monitor in sim.checked.monitors}
+    return {monitor.host for monitor in sim.checked_monitors.monitors}
 
 
 def test_empty_source_does_not_keep_an_address_that_another_source_dropped() -> None:
     """Rule 4.10 of `safety.md`."""
-    sim = serving(with_empty_source(discovering_balancer()), A, B)
+    sim = serving_sim(with_empty_source(discovering_balancer()), A, B)
     discover(sim, B)
     assert sim.dns(WWW) == (B,)
 
 
 def test_empty_source_does_not_keep_an_address_that_a_reload_removed() -> None:
     """Rule 4.10 of `safety.md`."""
-    sim = serving(discovering_balancer(A, B))
+    sim = serving_sim(discovering_balancer(A, B))
     reload(sim, discovering_balancer(B))
     assert sim.dns(WWW) == (B,)
 
@@ -83,14 +83,14 @@ def test_empty_source_does_not_keep_an_address_that_was_dropped_before_the_first
 
 def test_new_source_keeps_the_addresses_of_the_source_that_it_replaces() -> None:
     """Rule 4.10 of `safety.md`."""
-    sim = serving(discovering_balancer(C), A, B)
-    reload(sim, discovering_balancer(C, place=EMPTY))
+    sim = serving_sim(discovering_balancer(C), A, B)
+    reload(sim, discovering_balancer(C, place=EMPTY_SOURCE))
     sim.wait(100)
     assert sim.dns(WWW) == (A, B, C)
 
 
 def test_empty_source_does_not_delay_the_all_down_policy() -> None:
-    sim = serving(
+    sim = serving_sim(
         with_empty_source(discovering_balancer(when_all_down="fallback", fallback=(D,))), A, B
     )
     sim.vote_all("down")
@@ -102,7 +102,7 @@ def test_empty_source_does_not_delay_the_all_down_policy() -> None:
 )
 def test_removed_address_is_checked_until_it_leaves_dns(new_lb: LoadBalancer) -> None:
     """Rule 4.10 of `safety.md`."""
-    sim = serving(balancer(WWW, A, B))
+    sim = serving_sim(balancer(WWW, A, B))
     reload(sim, new_lb)
     sim.wait(30)
     assert A in checked_hosts(sim)
@@ -119,7 +119,7 @@ def test_address_that_was_drained_at_its_removal_does_not_wait_for_a_replacement
     subject: str,
 ) -> None:
     """Rule 4.10 of `safety.md`. The pause keeps the drained address in DNS until it is removed."""
-    sim = serving(balancer(WWW, replace(endpoint(f"tcp://{A}:80"), site="fra"), B))
+    sim = serving_sim(balancer(WWW, replace(endpoint(f"tcp://{A}:80"), site="fra"), B))
     assert sim.command("pause").ok
     assert sim.command("drain", subject).ok
     reload(sim, balancer(WWW, B, C))
@@ -129,13 +129,13 @@ def test_address_that_was_drained_at_its_removal_does_not_wait_for_a_replacement
 
 
 def test_removed_address_keeps_its_own_check() -> None:
-    sim = serving(balancer(WWW, f"http://{A}:8080/old", B))
+    sim = serving_sim(balancer(WWW, f"http://{A}:8080/old", B))
     reload(sim, balancer(WWW, B, C))
-    assert f"http://{A}:8080/old" in [monitor.url for monitor in sim.checked.monitors]
+    assert f"http://{A}:8080/old" in [monitor.url for monitor in sim.checked_monitors.monitors]
 
 
 def test_failed_removed_address_leaves_if_only_another_removed_one_is_healthy() -> None:
-    sim = serving(balancer(WWW, A, B))
+    sim = serving_sim(balancer(WWW, A, B))
     reload(sim, discovering_balancer())
     sim.vote_all({A: "down"})
     assert sim.dns(WWW) == (B,)
@@ -146,7 +146,7 @@ def test_failed_removed_address_leaves_if_only_another_removed_one_is_healthy() 
 
 def test_failed_removed_primary_fails_over_to_the_standby() -> None:
     standby = endpoint(f"tcp://{D}:80", priority=1)
-    sim = serving(balancer(WWW, A, standby))
+    sim = serving_sim(balancer(WWW, A, standby))
     reload(sim, replace(discovering_balancer(), endpoints=(standby,)))
     sim.wait(30)
     assert sim.dns(WWW) == (A,)
@@ -155,7 +155,7 @@ def test_failed_removed_primary_fails_over_to_the_standby() -> None:
 
 
 def test_after_a_restart_a_removed_address_borrows_the_check_of_another_endpoint() -> None:
-    old_sim = serving(balancer(WWW, A, B))
+    old_sim = serving_sim(balancer(WWW, A, B))
     sim = ControllerSim(
         settings(discovering_balancer(B)), records=old_sim.records, state=old_sim.state
     ).start()
@@ -168,7 +168,7 @@ def test_after_a_restart_a_removed_address_borrows_the_check_of_another_endpoint
 
 def test_removed_address_never_borrows_the_check_of_a_standby() -> None:
     standby = endpoint(f"tcp://{D}:8080", priority=1)
-    old_sim = serving(balancer(WWW, A, standby))
+    old_sim = serving_sim(balancer(WWW, A, standby))
     new = settings(replace(discovering_balancer(), endpoints=(standby,)))
     assert checked_hosts(
         ControllerSim(new, records=old_sim.records, state=old_sim.state).start()
@@ -176,7 +176,7 @@ def test_removed_address_never_borrows_the_check_of_a_standby() -> None:
 
 
 def test_follower_checks_a_removed_address_while_the_leader_publishes_it() -> None:
-    leader = serving(discovering_balancer(), A, B)
+    leader = serving_sim(discovering_balancer(), A, B)
     follower = ControllerSim(leader.settings, state=leader.state).start(lease=False)
     discover(leader, B, C, place=SOURCE)
     follower.feed(StateLoaded(leader.state, 0.0))
@@ -196,7 +196,7 @@ def restart(old_sim: ControllerSim, lb: LoadBalancer) -> ControllerSim:
 
 def test_empty_source_does_not_keep_a_removed_address_after_a_restart() -> None:
     """Rule 4.10 of `safety.md`."""
-    sim = serving(discovering_balancer(A, B))
+    sim = serving_sim(discovering_balancer(A, B))
     reload(sim, discovering_balancer(B, C))
     assert sim.dns(WWW) == (A, B)
     assert restart(sim, discovering_balancer(B, C)).dns(WWW) == (B, C)
@@ -204,22 +204,25 @@ def test_empty_source_does_not_keep_a_removed_address_after_a_restart() -> None:
 
 def test_source_that_was_added_later_is_stored_without_a_dns_change() -> None:
     """Rule 4.10 of `safety.md`."""
-    sim = serving(balancer(WWW, A, B))
+    sim = serving_sim(balancer(WWW, A, B))
     reload(sim, discovering_balancer(A, B))
     assert restart(sim, discovering_balancer(B)).dns(WWW) == (B,)
 
 
 def test_new_source_still_keeps_the_replaced_addresses_after_restarts() -> None:
     """Rule 4.10 of `safety.md`."""
-    sim, new_lb = serving(discovering_balancer(A, B)), discovering_balancer(B, place=EMPTY)
+    sim, new_lb = (
+        serving_sim(discovering_balancer(A, B)),
+        discovering_balancer(B, place=EMPTY_SOURCE),
+    )
     sim = restart(restart(sim, new_lb), new_lb)
     assert sim.dns(WWW) == (A, B)
     sentence = sim.status.loadbalancers[WWW].sentence
-    assert f"stays in DNS until {EMPTY} provides endpoints" in sentence
+    assert f"stays in DNS until {EMPTY_SOURCE} provides endpoints" in sentence
 
 
 def test_source_keeps_its_own_addresses_if_its_stored_targets_are_lost() -> None:
-    sim = serving(discovering_balancer(C))
+    sim = serving_sim(discovering_balancer(C))
     discover(sim, A, B)
     sim.vote_all("up")
     sim.wait(15)

@@ -14,7 +14,7 @@ from tests.reasons import decode_reasons
 
 DB = "db.example.org"
 A, B = "192.0.2.1", "192.0.2.2"
-REPLICA = "the Redis server is a replica, not a primary"
+REPLICA_ERROR = "the Redis server is a replica, not a primary"
 ROLE_CHECK = Endpoint(Monitor("tcp", A, 6379, service="redis", role="primary"), A)
 PORT_CHECKS = [Endpoint(Monitor("tcp", address, 80), address) for address in (A, B)]
 LB = replace(balancer(DB, ROLE_CHECK, *PORT_CHECKS), role="primary")
@@ -52,10 +52,10 @@ def test_published_address_without_a_role_check_stays_until_its_check_fails() ->
     ("failures", "expected"),
     [
         (["connection refused"], (A, B)),
-        ([REPLICA], (B,)),
-        ([REPLICA, "connection refused"], (B,)),
-        (["connection refused", REPLICA], (B,)),
-        ([REPLICA, None, "connection refused"], (A, B)),
+        ([REPLICA_ERROR], (B,)),
+        ([REPLICA_ERROR, "connection refused"], (B,)),
+        (["connection refused", REPLICA_ERROR], (B,)),
+        ([REPLICA_ERROR, None, "connection refused"], (A, B)),
     ],
 )
 def test_total_outage_republishes_a_server_unless_its_last_known_role_is_wrong(

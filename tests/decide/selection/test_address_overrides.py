@@ -25,23 +25,23 @@ from dnslb.model.state.stored_state import StoredState
 from dnslb.model.views.status import StatusAlert
 from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
 
-WWW, ONE, TWO, THREE = "www.example.org", "192.0.2.1", "192.0.2.2", "192.0.2.3"
-OLD, NEW, TLS = f"http://{TWO}:80/old", f"http://{TWO}:8080/new", f"tcp://{TWO}:443"
+WWW, IP_1, IP_2, IP_3 = "www.example.org", "192.0.2.1", "192.0.2.2", "192.0.2.3"
+OLD_URL, NEW_URL, TLS = f"http://{IP_2}:80/old", f"http://{IP_2}:8080/new", f"tcp://{IP_2}:443"
 CDN = "a.example.net."
 each_kind = pytest.mark.parametrize("kind", ["drain", "force-down"])
 
 
 def www(*checks: str | Endpoint) -> LoadBalancer:
-    return balancer(WWW, ONE, *checks)
+    return balancer(WWW, IP_1, *checks)
 
 
-def bare() -> LoadBalancer:
-    """Return the load balancer with `TWO` as a bare address, whose check is auto-detected."""
-    visits = checks_before_detection([template_endpoint(WWW, TWO)])
+def auto_check_lb() -> LoadBalancer:
+    """Return the load balancer with `IP_2` as a bare address, whose check is auto-detected."""
+    visits = checks_before_detection([template_endpoint(WWW, IP_2)])
     return replace(www(*visits.checks), visits=visits)
 
 
-def cname(port: int | None) -> LoadBalancer:
+def cname_lb(port: int | None) -> LoadBalancer:
     """Return a CNAME load balancer that checks `CDN` on ``port``, or lacks it."""
     urls = {CDN: f"tcp://{CDN}:{port}"} if port else {}
     urls["b.example.net."] = "tcp://b.example.net.:80"
@@ -52,7 +52,7 @@ def cname(port: int | None) -> LoadBalancer:
 
 def run(sim: ControllerSim, *down: str) -> ControllerSim:
     for _ in range(3):
-        sim.vote_all({one: "down" if one in down else "up" for one in (ONE, TWO)})
+        sim.vote_all({one: "down" if one in down else "up" for one in (IP_1, IP_2)})
         sim.wait(10)
     return sim
 
@@ -87,93 +87,93 @@ each_change = pytest.mark.parametrize("change", [reload, restart])
 @each_kind
 @each_change
 @pytest.mark.parametrize(
-    ("subject", "lb"), [(TWO, None), (TWO, WWW), (OLD, None), (f"{TWO}:80", None)]
+    ("subject", "lb"), [(IP_2, None), (IP_2, WWW), (OLD_URL, None), (f"{IP_2}:80", None)]
 )
 def test_override_holds_under_a_new_check_until_it_is_cleared(
     kind: CommandKind, change: Change, subject: str, lb: str | None
 ) -> None:
-    sim = start_sim(www(OLD))
+    sim = start_sim(www(OLD_URL))
     assert sim.command(kind, subject, lb=lb).ok
-    sim = change(run(sim), www(NEW))
-    assert sim.dns(WWW) == (ONE,)
-    assert list(sim.state.operator.overrides) == [(WWW, OLD)], "older releases know this key"
+    sim = change(run(sim), www(NEW_URL))
+    assert sim.dns(WWW) == (IP_1,)
+    assert list(sim.state.operator.overrides) == [(WWW, OLD_URL)], "older releases know this key"
     assert "address-reused" not in sim.kinds()
     assert sim.command("clear", subject, lb=lb).ok
-    assert run(sim).dns(WWW) == (ONE, TWO)
+    assert run(sim).dns(WWW) == (IP_1, IP_2)
 
 
 @each_kind
 def test_override_beats_a_force_up_of_the_site_that_the_address_moves_to(kind: CommandKind) -> None:
-    first = replace(endpoint(f"tcp://{ONE}:80"), site="fra")
-    sim = start_sim(balancer(WWW, first, OLD))
-    assert sim.command(kind, TWO).ok
+    first = replace(endpoint(f"tcp://{IP_1}:80"), site="fra")
+    sim = start_sim(balancer(WWW, first, OLD_URL))
+    assert sim.command(kind, IP_2).ok
     assert sim.command("force-up", "site:fra").ok
-    moved = replace(endpoint(NEW), site="fra")
-    assert reload(sim, balancer(WWW, first, moved)).dns(WWW) == (ONE,)
+    moved = replace(endpoint(NEW_URL), site="fra")
+    assert reload(sim, balancer(WWW, first, moved)).dns(WWW) == (IP_1,)
 
 
 def test_force_up_stays_with_its_check() -> None:
-    sim = start_sim(www(OLD))
-    assert sim.command("force-up", TWO).ok
-    assert run(reload(sim, www(NEW)), TWO).dns(WWW) == (ONE,)
+    sim = start_sim(www(OLD_URL))
+    assert sim.command("force-up", IP_2).ok
+    assert run(reload(sim, www(NEW_URL)), IP_2).dns(WWW) == (IP_1,)
     assert active_command_messages(sim.status)[0]["unmatched"]
 
 
-@pytest.mark.parametrize("subject", [TWO, NEW])
+@pytest.mark.parametrize("subject", [IP_2, NEW_URL])
 def test_later_force_up_replaces_the_drain_of_an_earlier_check(subject: str) -> None:
-    sim = start_sim(www(OLD))
-    sim.command("drain", TWO)
-    response = reload(sim, www(NEW)).command("force-up", subject)
+    sim = start_sim(www(OLD_URL))
+    sim.command("drain", IP_2)
+    response = reload(sim, www(NEW_URL)).command("force-up", subject)
     assert "this replaces the drain by kim" in response.sentence
-    assert run(sim, TWO).dns(WWW) == (ONE, TWO)
-    assert list(sim.state.operator.overrides) == [(WWW, NEW)]
+    assert run(sim, IP_2).dns(WWW) == (IP_1, IP_2)
+    assert list(sim.state.operator.overrides) == [(WWW, NEW_URL)]
 
 
 def test_drain_of_a_removed_check_beats_the_force_up_of_another_check() -> None:
-    sim = start_sim(www(OLD, TLS))
-    sim.command("drain", OLD)
+    sim = start_sim(www(OLD_URL, TLS))
+    sim.command("drain", OLD_URL)
     sim.command("force-up", TLS)
-    assert run(sim).dns(WWW) == reload(sim, www(TLS)).dns(WWW) == (ONE,)
+    assert run(sim).dns(WWW) == reload(sim, www(TLS)).dns(WWW) == (IP_1,)
 
 
 def test_clear_of_a_url_ends_only_that_override() -> None:
-    sim = start_sim(www(OLD, TLS))
-    sim.command("drain", OLD, by="eve")
+    sim = start_sim(www(OLD_URL, TLS))
+    sim.command("drain", OLD_URL, by="eve")
     sim.command("drain", TLS)
     assert reload(sim, www(TLS)).command("clear", TLS).ok
     repeated = run(sim).command("clear", TLS)
-    assert (repeated.ok, run(sim).dns(WWW)) == (False, (ONE,))
+    assert (repeated.ok, run(sim).dns(WWW)) == (False, (IP_1,))
     assert repeated.sentence == (
-        f'{TWO} is drained by eve (reason "test"), but under an earlier check; to end that, run '
-        f"dnslbctl --lb {WWW} clear {OLD}"
+        f'{IP_2} is drained by eve (reason "test"), but under an earlier check; to end that, run '
+        f"dnslbctl --lb {WWW} clear {OLD_URL}"
     )
-    assert sim.command("clear", OLD, lb=WWW).ok
-    assert run(sim).dns(WWW) == (ONE, TWO)
+    assert sim.command("clear", OLD_URL, lb=WWW).ok
+    assert run(sim).dns(WWW) == (IP_1, IP_2)
 
 
 def test_drain_of_an_address_can_be_cleared_through_its_new_check() -> None:
-    sim = start_sim(www(OLD))
-    sim.command("drain", TWO)
-    assert reload(sim, www(NEW)).command("clear", NEW, lb=WWW).ok
-    assert run(sim).dns(WWW) == (ONE, TWO)
+    sim = start_sim(www(OLD_URL))
+    sim.command("drain", IP_2)
+    assert reload(sim, www(NEW_URL)).command("clear", NEW_URL, lb=WWW).ok
+    assert run(sim).dns(WWW) == (IP_1, IP_2)
 
 
 def test_short_drain_of_the_new_check_does_not_end_the_earlier_one() -> None:
-    sim = start_sim(www(OLD))
-    sim.command("drain", OLD)
-    assert reload(sim, www(NEW)).command("drain", NEW, expires_wall=sim.now.wall + 5).ok
-    assert run(sim).dns(WWW) == (ONE,)
-    assert list(sim.state.operator.overrides) == [(WWW, OLD)]
+    sim = start_sim(www(OLD_URL))
+    sim.command("drain", OLD_URL)
+    assert reload(sim, www(NEW_URL)).command("drain", NEW_URL, expires_wall=sim.now.wall + 5).ok
+    assert run(sim).dns(WWW) == (IP_1,)
+    assert list(sim.state.operator.overrides) == [(WWW, OLD_URL)]
 
 
-@pytest.mark.parametrize("lb", [www(OLD), bare()], ids=["explicit", "auto-detected"])
+@pytest.mark.parametrize("lb", [www(OLD_URL), auto_check_lb()], ids=["explicit", "auto-detected"])
 def test_repeated_drain_of_the_address_renews_the_override_of_the_earlier_check(
     lb: LoadBalancer,
 ) -> None:
     sim = start_sim(lb)
-    sim.command("drain", TWO)
-    assert reload(sim, www(NEW)).command("drain", TWO, expires_wall=sim.now.wall + 5).ok
-    assert run(sim).dns(WWW) == (ONE, TWO)
+    sim.command("drain", IP_2)
+    assert reload(sim, www(NEW_URL)).command("drain", IP_2, expires_wall=sim.now.wall + 5).ok
+    assert run(sim).dns(WWW) == (IP_1, IP_2)
 
 
 def test_only_an_endpoint_without_its_own_check_shows_the_override() -> None:
@@ -182,20 +182,20 @@ def test_only_an_endpoint_without_its_own_check_shows_the_override() -> None:
         messages = [override_message(view.override) for view in views]
         return [None if one is None else one.get("subject", "its own") for one in messages]
 
-    sim = start_sim(www(OLD, TLS))
-    sim.command("drain", OLD)
+    sim = start_sim(www(OLD_URL, TLS))
+    sim.command("drain", OLD_URL)
     assert shown() == ["its own", None]
-    reload(sim, www(NEW, TLS))
-    assert shown() == [OLD, OLD]
+    reload(sim, www(NEW_URL, TLS))
+    assert shown() == [OLD_URL, OLD_URL]
 
 
-@pytest.mark.parametrize("steps", [[[NEW]], [[], [OLD]], [[], [NEW], [OLD]]])
+@pytest.mark.parametrize("steps", [[[NEW_URL]], [[], [OLD_URL]], [[], [NEW_URL], [OLD_URL]]])
 def test_drain_of_the_same_server_has_no_last_resort(steps: list[list[str]]) -> None:
-    sim = start_sim(www(OLD))
-    sim.command("drain", TWO)
+    sim = start_sim(www(OLD_URL))
+    sim.command("drain", IP_2)
     for checks in steps:
         reload(sim, www(*checks))
-    assert run(sim, ONE).dns(WWW) == (ONE,)
+    assert run(sim, IP_1).dns(WWW) == (IP_1,)
     assert "address-reused" not in sim.kinds()
 
 
@@ -203,74 +203,76 @@ def test_drain_of_the_same_server_has_no_last_resort(steps: list[list[str]]) -> 
 def test_address_that_returns_with_another_check_has_a_last_resort_and_a_warning(
     change: Change,
 ) -> None:
-    sim = start_sim(www(OLD))
-    sim.command("drain", TWO)
+    sim = start_sim(www(OLD_URL))
+    sim.command("drain", IP_2)
     assert "unmatched" not in active_command_messages(sim.status)[0]
     assert active_command_messages(reload(run(sim), www()).status)[0]["unmatched"]
-    sim = change(sim, www(NEW))
-    assert sim.dns(WWW) == (ONE,)
+    sim = change(sim, www(NEW_URL))
+    assert sim.dns(WWW) == (IP_1,)
     warning = alert(sim, "address-reused")
     assert warning.sentence == (
-        f'{WWW}: {TWO} may now be another server, but is still drained by kim (reason "test"); '
-        f"that override was set for {OLD}"
+        f'{WWW}: {IP_2} may now be another server, but is still drained by kim (reason "test"); '
+        f"that override was set for {OLD_URL}"
     )
     assert warning.next == (
-        f"if it is the same server, repeat the drain of {TWO}; otherwise run dnslbctl --lb {WWW} "
-        f"clear {OLD}"
+        f"if it is the same server, repeat the drain of {IP_2}; otherwise run dnslbctl --lb {WWW} "
+        f"clear {OLD_URL}"
     )
-    assert run(sim, ONE).dns(WWW) == (TWO,)
-    assert f"{TWO} is drained, but published" in alert(sim, "drain-ignored").sentence
-    assert run(run(sim)).command("drain", TWO).ok
-    assert not {"address-reused", "drain-ignored"} & {*run(sim, ONE).kinds()}
-    assert sim.dns(WWW) == (ONE,)
+    assert run(sim, IP_1).dns(WWW) == (IP_2,)
+    assert f"{IP_2} is drained, but published" in alert(sim, "drain-ignored").sentence
+    assert run(run(sim)).command("drain", IP_2).ok
+    assert not {"address-reused", "drain-ignored"} & {*run(sim, IP_1).kinds()}
+    assert sim.dns(WWW) == (IP_1,)
 
 
 def test_configuration_error_is_not_an_absence() -> None:
-    sim = start_sim(www(OLD))
-    sim.command("drain", TWO)
+    sim = start_sim(www(OLD_URL))
+    sim.command("drain", IP_2)
     reload(sim, replace(www(), endpoints=(), fault="invalid endpoint"))
-    assert run(reload(sim, www(NEW)), ONE).dns(WWW) == (ONE,)
+    assert run(reload(sim, www(NEW_URL)), IP_1).dns(WWW) == (IP_1,)
 
 
-@pytest.mark.parametrize(("at_upgrade", "expected"), [(OLD, False), (NEW, True)])
+@pytest.mark.parametrize(("at_upgrade", "expected"), [(OLD_URL, False), (NEW_URL, True)])
 def test_override_of_an_earlier_release_follows_its_address(
     at_upgrade: str, expected: bool
 ) -> None:
-    sim = start_sim(www(at_upgrade), Override(WWW, OLD, "drain", "test", "kim", 1_700_000_000.0))
-    assert reload(sim, www(NEW)).dns(WWW) == (ONE,)
+    sim = start_sim(
+        www(at_upgrade), Override(WWW, OLD_URL, "drain", "test", "kim", 1_700_000_000.0)
+    )
+    assert reload(sim, www(NEW_URL)).dns(WWW) == (IP_1,)
     assert ("address-reused" in sim.kinds()) == expected
-    assert run(sim, ONE).dns(WWW) == ((TWO,) if expected else (ONE,))
+    assert run(sim, IP_1).dns(WWW) == ((IP_2,) if expected else (IP_1,))
 
 
 def test_force_up_that_followed_a_lapsed_drain_in_an_earlier_release_stays_in_effect() -> None:
-    drain = Override(WWW, OLD, "drain", "test", "kim", 1_699_999_000.0)
-    force = Override(WWW, NEW, "force-up", "test", "kim", 1_699_999_500.0)
-    assert start_sim(www(NEW), drain, force).dns(WWW) == (ONE, TWO)
+    drain = Override(WWW, OLD_URL, "drain", "test", "kim", 1_699_999_000.0)
+    force = Override(WWW, NEW_URL, "force-up", "test", "kim", 1_699_999_500.0)
+    assert start_sim(www(NEW_URL), drain, force).dns(WWW) == (IP_1, IP_2)
 
 
 @each_kind
 def test_address_that_awaits_its_replacement_can_be_taken_out(kind: CommandKind) -> None:
-    sim = reload(start_sim(www(OLD)), www(THREE))
-    assert sim.dns(WWW) == (ONE, TWO), "the health of its replacement is unknown"
-    assert sim.command(kind, TWO).ok
-    assert run(sim).dns(WWW) == (ONE,)
+    sim = reload(start_sim(www(OLD_URL)), www(IP_3))
+    assert sim.dns(WWW) == (IP_1, IP_2), "the health of its replacement is unknown"
+    assert sim.command(kind, IP_2).ok
+    assert run(sim).dns(WWW) == (IP_1,)
 
 
 def test_drained_address_that_is_removed_during_downtime_awaits_no_replacement() -> None:
-    sim = start_sim(www(OLD))
+    sim = start_sim(www(OLD_URL))
     sim.command("pause")
-    sim.command("drain", TWO)
-    sim = restart(sim, www(THREE))
+    sim.command("drain", IP_2)
+    sim = restart(sim, www(IP_3))
     assert sim.command("resume").ok
-    assert run(sim).dns(WWW) == (ONE,)
+    assert run(sim).dns(WWW) == (IP_1,)
 
 
 def test_last_resort_of_a_drained_site_raises_a_warning() -> None:
-    sim = start_sim(www(replace(endpoint(OLD), site="fra")))
+    sim = start_sim(www(replace(endpoint(OLD_URL), site="fra")))
     assert sim.command("drain", "site:fra").ok
     assert "drain-ignored" not in run(sim).kinds()
-    assert alert(run(sim, ONE), "drain-ignored").severity == "warning"
-    assert active_command_messages(reload(sim, www(OLD)).status)[0]["unmatched"]
+    assert alert(run(sim, IP_1), "drain-ignored").severity == "warning"
+    assert active_command_messages(reload(sim, www(OLD_URL)).status)[0]["unmatched"]
 
 
 def test_source_that_has_not_answered_yet_is_not_an_absence() -> None:
@@ -279,18 +281,18 @@ def test_source_that_has_not_answered_yet_is_not_an_absence() -> None:
         return replace(www(), sources=(source,))
 
     sim = start_sim(discovering("old.example.net.", 80))
-    sim.feed(EndpointsDiscovered({"old.example.net.": (Target(TWO),)}))
-    assert run(sim).command("drain", TWO).ok
+    sim.feed(EndpointsDiscovered({"old.example.net.": (Target(IP_2),)}))
+    assert run(sim).command("drain", IP_2).ok
     reload(sim, discovering("new.example.net.", 8080))
-    sim.feed(EndpointsDiscovered({"new.example.net.": (Target(TWO),)}))
+    sim.feed(EndpointsDiscovered({"new.example.net.": (Target(IP_2),)}))
     assert sim.status.loadbalancers[WWW].total == 2
-    assert run(sim).dns(WWW) == run(sim, ONE).dns(WWW) == (ONE,)
+    assert run(sim).dns(WWW) == run(sim, IP_1).dns(WWW) == (IP_1,)
 
 
 def test_url_of_an_earlier_check_still_selects_the_override_of_a_cname_target() -> None:
-    sim = start_sim(cname(80))
+    sim = start_sim(cname_lb(80))
     assert sim.command("force-down", "tcp://a.example.net:80").ok
-    assert reload(sim, cname(8080)).command("force-down", "a.example.net:80").ok
+    assert reload(sim, cname_lb(8080)).command("force-down", "a.example.net:80").ok
     assert not sim.command("clear", "a.example.net:81").ok
     assert sim.command("clear", "a.example.net:80").ok
     assert not sim.state.operator.overrides
@@ -314,15 +316,15 @@ def is_doubted(sim: ControllerSim, address: str) -> bool:
 @pytest.mark.parametrize(
     ("address", "steps", "expected"),
     [
-        (TWO, [bare(), www(), bare()], False),
-        (TWO, [bare(), www(NEW)], False),
-        (TWO, [www(OLD), bare()], False),
-        (TWO, [bare(), www(), www(NEW)], True),
-        (TWO, [www(OLD), www(), bare()], True),
-        (TWO, [bare(), www(), www(NEW), bare()], False),
-        (CDN, [cname(80), cname(None), cname(80)], False),
-        (CDN, [cname(80), cname(8080)], False),
-        (CDN, [cname(80), cname(None), cname(8080)], True),
+        (IP_2, [auto_check_lb(), www(), auto_check_lb()], False),
+        (IP_2, [auto_check_lb(), www(NEW_URL)], False),
+        (IP_2, [www(OLD_URL), auto_check_lb()], False),
+        (IP_2, [auto_check_lb(), www(), www(NEW_URL)], True),
+        (IP_2, [www(OLD_URL), www(), auto_check_lb()], True),
+        (IP_2, [auto_check_lb(), www(), www(NEW_URL), auto_check_lb()], False),
+        (CDN, [cname_lb(80), cname_lb(None), cname_lb(80)], False),
+        (CDN, [cname_lb(80), cname_lb(8080)], False),
+        (CDN, [cname_lb(80), cname_lb(None), cname_lb(8080)], True),
     ],
 )
 def test_override_stored_by_address_is_doubted_if_it_returns_with_another_check(
@@ -341,12 +343,12 @@ def test_override_stored_by_address_is_doubted_if_it_returns_with_another_check(
 @pytest.mark.parametrize(
     ("subject", "at_upgrade", "then", "expected"),
     [
-        (TWO, bare(), bare(), False),
-        (TWO, www(NEW), www(NEW), False),
-        (CDN, cname(80), cname(8080), False),
-        (TWO, www(), bare(), True),
-        (CDN, cname(None), cname(80), True),
-        (OLD, www(), www(OLD), True),
+        (IP_2, auto_check_lb(), auto_check_lb(), False),
+        (IP_2, www(NEW_URL), www(NEW_URL), False),
+        (CDN, cname_lb(80), cname_lb(8080), False),
+        (IP_2, www(), auto_check_lb(), True),
+        (CDN, cname_lb(None), cname_lb(80), True),
+        (OLD_URL, www(), www(OLD_URL), True),
     ],
 )
 def test_override_that_matched_nothing_at_the_upgrade_is_doubted_until_it_is_repeated(
@@ -360,15 +362,16 @@ def test_override_that_matched_nothing_at_the_upgrade_is_doubted_until_it_is_rep
 
 
 def test_drain_of_a_bare_address_that_returns_with_a_check_has_a_last_resort() -> None:
-    sim = start_sim(bare())
-    assert sim.command("drain", TWO).ok
-    assert reload(reload(run(sim), www()), www(NEW)).dns(WWW) == (ONE,)
+    sim = start_sim(auto_check_lb())
+    assert sim.command("drain", IP_2).ok
+    assert reload(reload(run(sim), www()), www(NEW_URL)).dns(WWW) == (IP_1,)
     assert alert(sim, "address-reused").sentence.endswith("was set for an earlier endpoint")
-    assert run(sim, ONE).dns(WWW) == (TWO,)
+    assert run(sim, IP_1).dns(WWW) == (IP_2,)
 
 
 @pytest.mark.parametrize(
-    ("address", "old_lb", "new_lb"), [(TWO, bare(), www(NEW)), (CDN, cname(80), cname(8080))]
+    ("address", "old_lb", "new_lb"),
+    [(IP_2, auto_check_lb(), www(NEW_URL)), (CDN, cname_lb(80), cname_lb(8080))],
 )
 def test_force_up_stored_by_address_stays_with_its_check(
     address: str, old_lb: LoadBalancer, new_lb: LoadBalancer
@@ -380,16 +383,18 @@ def test_force_up_stored_by_address_stays_with_its_check(
     assert override_of(reload(sim, old_lb), address) is not None
 
 
-@pytest.mark.parametrize("initial_lb", [www(OLD), bare()], ids=["explicit", "auto-detected"])
+@pytest.mark.parametrize(
+    "initial_lb", [www(OLD_URL), auto_check_lb()], ids=["explicit", "auto-detected"]
+)
 @pytest.mark.parametrize("saw_change", [False, True])
 def test_force_up_under_a_leader_of_an_earlier_release_replaces_the_drain(
     initial_lb: LoadBalancer, saw_change: bool
 ) -> None:
     sim = start_sim(initial_lb)
-    assert sim.command("drain", TWO).ok
-    reload(sim, www(NEW) if saw_change else initial_lb)
-    force = Override(WWW, NEW, "force-up", "test", "kim", sim.now.wall)
+    assert sim.command("drain", IP_2).ok
+    reload(sim, www(NEW_URL) if saw_change else initial_lb)
+    force = Override(WWW, NEW_URL, "force-up", "test", "kim", sim.now.wall)
     sim.state = sim.state.apply(SetOverrides((force,)))
     for _ in range(2):
-        sim = restart(sim, www(NEW))
-        assert sim.dns(WWW) == (ONE, TWO)
+        sim = restart(sim, www(NEW_URL))
+        assert sim.dns(WWW) == (IP_1, IP_2)

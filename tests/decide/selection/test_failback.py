@@ -14,7 +14,7 @@ WWW, API = "www.example.org", "api.example.org"
 A, B, C = "192.0.2.1", "192.0.2.2", "198.51.100.1"
 
 
-def at(site: str, address: str, priority: int = 0) -> Endpoint:
+def site_endpoint(site: str, address: str, priority: int = 0) -> Endpoint:
     return replace(endpoint(f"tcp://{address}:80", priority=priority), site=site)
 
 
@@ -40,13 +40,13 @@ def test_recovered_endpoint_is_held_until_approved() -> None:
     sim = start_sim(A, B)
     fail_and_recover(sim, A)
     assert sim.dns(WWW) == (B,)
-    (held_id,) = sim.held()
+    (held_id,) = sim.held_ids()
     view = sim.status.loadbalancers[WWW]
     assert f"{A} recovered" in view.sentence
     assert (view.endpoints[0].counts_as, view.endpoints[0].published) == ("living", False)
     assert sim.command("approve", held_id).ok
     assert sim.dns(WWW) == (A, B)
-    assert not sim.held()
+    assert not sim.held_ids()
     assert not sim.state.operator.approvals, "the write has used it up"
 
     fail_and_recover(sim, A)
@@ -66,7 +66,7 @@ def test_an_address_that_never_left_dns_needs_no_approval() -> None:
 
 @pytest.mark.parametrize("subject", [A, WWW, f"tcp://{A}:80", "site:fra"])
 def test_failback_can_be_approved_by_endpoint_name_or_site(subject: str) -> None:
-    sim = start_sim(at("fra", A), at("ams", B))
+    sim = start_sim(site_endpoint("fra", A), site_endpoint("ams", B))
     fail_and_recover(sim, A)
     assert not sim.command("approve", "site:ams").ok
     assert sim.command("approve", subject).ok
@@ -74,10 +74,10 @@ def test_failback_can_be_approved_by_endpoint_name_or_site(subject: str) -> None
 
 
 def test_a_preferred_site_takes_over_again_only_on_approval() -> None:
-    sim = start_sim(at("fra", A), at("fra", B), at("ams", C, 1))
+    sim = start_sim(site_endpoint("fra", A), site_endpoint("fra", B), site_endpoint("ams", C, 1))
     fail_and_recover(sim, A, B)
     assert sim.dns(WWW) == (C,)
-    assert len(sim.held()) == 2
+    assert len(sim.held_ids()) == 2
     (alert,) = [alert for alert in sim.status.attention if alert.kind == "held-return"]
     assert alert.next.startswith("dnslbctl approve site:fra")
     assert sim.command("approve", "site:fra").ok
@@ -86,7 +86,7 @@ def test_a_preferred_site_takes_over_again_only_on_approval() -> None:
 
 def test_recovered_standby_needs_no_approval() -> None:
     """Its recovery changes nothing in DNS, and a later failover needs all healthy addresses."""
-    sim = start_sim(at("fra", A), at("ams", B, 1), at("ams", C, 1))
+    sim = start_sim(site_endpoint("fra", A), site_endpoint("ams", B, 1), site_endpoint("ams", C, 1))
     sim.vote_all({A: "down"})
     sim.wait(5)
     assert sim.dns(WWW) == (B, C)
@@ -98,7 +98,7 @@ def test_recovered_standby_needs_no_approval() -> None:
     assert sim.dns(WWW) == (A,)
     sim.vote_all({B: "up"})
     sim.wait(10)
-    assert not sim.held()
+    assert not sim.held_ids()
     sim.vote_all({A: "down"})
     sim.wait(5)
     assert sim.dns(WWW) == (B, C)
@@ -114,7 +114,7 @@ def test_recovered_endpoint_is_published_without_approval_if_no_other_is_healthy
     sim.vote_all({B: "up"})
     sim.wait(5)
     assert sim.dns(WWW) == (A,), "now it is the other one that came back"
-    assert len(sim.held()) == 1
+    assert len(sim.held_ids()) == 1
 
 
 def test_recovery_from_a_total_outage_needs_no_approval() -> None:
@@ -127,7 +127,7 @@ def test_recovery_from_a_total_outage_needs_no_approval() -> None:
     sim.vote_all("up")
     sim.wait(20)
     assert sim.dns(WWW) == (A, B)
-    assert not sim.held()
+    assert not sim.held_ids()
 
 
 def test_held_failback_survives_restart_and_leader_change() -> None:
@@ -139,7 +139,7 @@ def test_held_failback_survives_restart_and_leader_change() -> None:
     successor.feed(LeaseChanged(successor.lease(term=1)))
     successor.wait(20)
     assert successor.dns(WWW) == (B,)
-    assert successor.held() == sim.held()
+    assert successor.held_ids() == sim.held_ids()
 
 
 def test_rejected_failback_stays_withdrawn_and_raises_no_warning() -> None:

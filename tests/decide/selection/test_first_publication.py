@@ -15,7 +15,7 @@ STANDBY = endpoint(f"tcp://{D}:80", priority=1)
 
 
 def written_values(sim: ControllerSim) -> list[tuple[str, ...]]:
-    return [c.after.values for plan in sim.applied for c in plan.changes if c.after]
+    return [c.after.values for plan in sim.applied_plans for c in plan.changes if c.after]
 
 
 def test_record_with_the_desired_addresses_is_adopted_whatever_its_ttl() -> None:
@@ -25,7 +25,7 @@ def test_record_with_the_desired_addresses_is_adopted_whatever_its_ttl() -> None
     sim.start().vote_all("up")
     assert sim.records[RRsetKey(WWW, "A")] == (60, (A, B))
     sim.vote_all({B: "down"})
-    assert (sim.dns(WWW), sim.held()) == ((A,), [])
+    assert (sim.dns(WWW), sim.held_ids()) == ((A,), [])
 
 
 def test_ttl_of_an_unmanaged_record_is_unchanged_while_health_is_unknown() -> None:
@@ -33,7 +33,7 @@ def test_ttl_of_an_unmanaged_record_is_unchanged_while_health_is_unknown() -> No
     sim.publish(WWW, A, B, ttl=3600)
     sim.start().vote_all("unknown")
     sim.wait(5)
-    assert not sim.applied
+    assert not sim.applied_plans
 
 
 @pytest.mark.parametrize(("before", "is_adopted"), [("up", True), ("unknown", False)])
@@ -47,7 +47,7 @@ def test_record_is_adopted_if_it_was_desired_before_its_first_read(
     sim.vote_all({B: "down"})
     sim.feed(LeaseChanged(sim.lease()))
     assert sim.dns(WWW) == ((A,) if is_adopted else (A, B))
-    assert bool(sim.held()) != is_adopted
+    assert bool(sim.held_ids()) != is_adopted
 
 
 def test_record_is_adopted_if_an_address_fails_before_another_has_a_result() -> None:
@@ -59,7 +59,7 @@ def test_record_is_adopted_if_an_address_fails_before_another_has_a_result() -> 
     sim.vote_all({A: "down"})
     sim.vote_all({B: "up"})
     sim.feed(LeaseChanged(sim.lease()))
-    assert (sim.dns(WWW), sim.held()) == ((B,), [])
+    assert (sim.dns(WWW), sim.held_ids()) == ((B,), [])
 
 
 @pytest.mark.parametrize(
@@ -85,7 +85,7 @@ def test_address_with_a_check_pending_is_adopted_only_if_a_passing_check_fails(
         sim.wait(1)
         sim.vote_all(votes)
     assert sim.dns(WWW) == ((A,) if is_adopted else (A, B))
-    assert bool(sim.held()) != is_adopted
+    assert bool(sim.held_ids()) != is_adopted
     sim.wait(5)
     is_from_start = any("since checks began" in alert.sentence for alert in sim.status.attention)
     assert is_from_start != is_adopted
@@ -100,7 +100,7 @@ def test_address_that_worked_only_as_a_standby_does_not_cause_adoption() -> None
     sim.wait(1)
     sim.vote_all({C: "down"})
     assert sim.dns(WWW) == (A, B)
-    assert sim.held()
+    assert sim.held_ids()
 
 
 def test_record_that_is_edited_to_an_earlier_desired_set_is_not_adopted() -> None:
@@ -121,7 +121,7 @@ def with_new_name() -> ControllerSim:
     sim = ControllerSim(settings(other_lb)).start()
     sim.vote_all("up")
     sim.wait(5)
-    sim.applied.clear()
+    sim.applied_plans.clear()
     sim.feed(SettingsChanged(settings(other_lb, balancer(WWW, A, STANDBY))))
     return sim
 
@@ -139,7 +139,7 @@ def test_new_name_waits_for_the_first_result_of_its_primary(primary: str, expect
 def test_new_name_publishes_its_standby_if_the_primary_stays_unknown() -> None:
     sim = with_new_name()
     sim.wait(12)
-    assert not sim.applied
+    assert not sim.applied_plans
     sim.wait(1)
     assert sim.dns(WWW) == (D,)
 
@@ -189,7 +189,7 @@ def test_existing_name_waits_for_its_other_primary_after_a_start(
 def test_wait_of_an_existing_name_ends_10_s_after_the_start() -> None:
     sim = restarted_after_primary_failed()
     sim.wait(4.9)
-    assert not sim.applied
+    assert not sim.applied_plans
     sim.wait(0.2)
     assert sim.dns(WWW) == (D,)
 

@@ -28,7 +28,7 @@ def replicas_then_primary() -> LoadBalancer:
     )
 
 
-def roles(**states: str) -> dict[str, str]:
+def role_votes(**states: str) -> dict[str, str]:
     """The votes on both endpoints of each server: "replica", "primary" or "down"."""
     return {
         HOSTS[address][role]: "up" if states[key] == role else "down"
@@ -39,7 +39,7 @@ def roles(**states: str) -> dict[str, str]:
 
 def test_database_primary_is_the_standby_for_its_replicas() -> None:
     sim = ControllerSim(settings(replicas_then_primary())).start()
-    sim.vote_all(roles(a="primary", b="replica", c="replica"))
+    sim.vote_all(role_votes(a="primary", b="replica", c="replica"))
     sim.wait(5)
     assert sim.dns(DB) == (B, C)
     view = sim.status.loadbalancers[DB]
@@ -50,12 +50,12 @@ def test_database_primary_is_the_standby_for_its_replicas() -> None:
         "but the address counts as healthy because its check at another priority passes"
     )
 
-    sim.vote_all(roles(a="primary", b="down", c="down"))
+    sim.vote_all(role_votes(a="primary", b="down", c="down"))
     sim.wait(5)
     assert sim.dns(DB) == (A,)
     assert sim.status.loadbalancers[DB].state == "degraded"
 
-    sim.vote_all(roles(a="primary", b="replica", c="replica"))
+    sim.vote_all(role_votes(a="primary", b="replica", c="replica"))
     sim.wait(5)
     assert sim.dns(DB) == (B, C)
     assert sim.status.loadbalancers[DB].state == "healthy"
@@ -63,11 +63,11 @@ def test_database_primary_is_the_standby_for_its_replicas() -> None:
 
 def test_dns_follows_the_new_roles_after_a_database_failover() -> None:
     sim = ControllerSim(settings(replicas_then_primary())).start()
-    sim.vote_all(roles(a="primary", b="replica", c="replica"))
+    sim.vote_all(role_votes(a="primary", b="replica", c="replica"))
     sim.wait(5)
-    sim.vote_all(roles(a="down", b="down", c="replica"))
+    sim.vote_all(role_votes(a="down", b="down", c="replica"))
     sim.wait(5)
-    sim.vote_all(roles(a="replica", b="primary", c="replica"))
+    sim.vote_all(role_votes(a="replica", b="primary", c="replica"))
     sim.wait(60)
     assert sim.dns(DB) == (A, C)
     assert sim.status.loadbalancers[DB].state == "healthy"
@@ -75,7 +75,7 @@ def test_dns_follows_the_new_roles_after_a_database_failover() -> None:
 
 def test_replicas_with_unknown_health_are_not_demoted_to_standby() -> None:
     sim = ControllerSim(settings(replicas_then_primary())).start()
-    sim.vote_all(roles(a="primary", b="replica", c="replica"))
+    sim.vote_all(role_votes(a="primary", b="replica", c="replica"))
     sim.wait(5)
     sim.vote_all({HOSTS[a]["replica"]: "unknown" for a in HOSTS})
     sim.wait(60)
@@ -84,11 +84,11 @@ def test_replicas_with_unknown_health_are_not_demoted_to_standby() -> None:
 
 def test_drain_of_an_address_applies_at_each_of_its_priorities() -> None:
     sim = ControllerSim(settings(replicas_then_primary())).start()
-    sim.vote_all(roles(a="primary", b="replica", c="replica"))
+    sim.vote_all(role_votes(a="primary", b="replica", c="replica"))
     sim.wait(5)
     assert sim.command("drain", B).ok
     assert sim.dns(DB) == (C,)
-    sim.vote_all(roles(a="primary", b="replica", c="down"))
+    sim.vote_all(role_votes(a="primary", b="replica", c="down"))
     sim.wait(5)
     assert sim.dns(DB) == (A,)
 

@@ -15,7 +15,7 @@ WWW, API, SHOP = "www.example.org", "api.example.org", "shop.example.org"
 FRA_1, FRA_2, AMS_1, AMS_2 = "192.0.2.1", "192.0.2.2", "198.51.100.1", "198.51.100.2"
 
 
-def at(site: str, address: str, priority: int = 0) -> Endpoint:
+def site_endpoint(site: str, address: str, priority: int = 0) -> Endpoint:
     return replace(endpoint(f"tcp://{address}:80", priority=priority), site=site)
 
 
@@ -27,13 +27,13 @@ def start_sim(*loadbalancers: LoadBalancer) -> ControllerSim:
 
 
 def test_drained_site_is_withdrawn_from_all_names_including_later_ones() -> None:
-    www = balancer(WWW, at("fra", FRA_1), at("ams", AMS_1))
-    sim = start_sim(www, balancer(API, at("fra", FRA_2), at("ams", AMS_2)))
+    www = balancer(WWW, site_endpoint("fra", FRA_1), site_endpoint("ams", AMS_1))
+    sim = start_sim(www, balancer(API, site_endpoint("fra", FRA_2), site_endpoint("ams", AMS_2)))
     response = sim.command("drain", "site:FRA")
     assert response.sentence == "site fra (2 endpoints in 2 load balancers) is drained"
     assert (sim.dns(WWW), sim.dns(API)) == ((AMS_1,), (AMS_2,))
 
-    new_lb = balancer(SHOP, at("fra", "192.0.2.3"), at("ams", "198.51.100.3"))
+    new_lb = balancer(SHOP, site_endpoint("fra", "192.0.2.3"), site_endpoint("ams", "198.51.100.3"))
     sim.settings = settings(*sim.settings.loadbalancers, new_lb)
     sim.feed(SettingsChanged(sim.settings))
     sim.vote_all("up")
@@ -46,8 +46,8 @@ def test_drained_site_is_withdrawn_from_all_names_including_later_ones() -> None
 
 
 def test_drained_site_still_serves_names_with_no_other_healthy_address() -> None:
-    www = balancer(WWW, at("fra", FRA_1), at("ams", AMS_1))
-    sim = start_sim(www, balancer(API, at("fra", FRA_2)))
+    www = balancer(WWW, site_endpoint("fra", FRA_1), site_endpoint("ams", AMS_1))
+    sim = start_sim(www, balancer(API, site_endpoint("fra", FRA_2)))
     response = sim.command("drain", "site:fra")
     assert response.sentence.endswith(f"stay in DNS for {API} as a last resort")
     assert (sim.dns(WWW), sim.dns(API)) == ((AMS_1,), (FRA_2,))
@@ -63,7 +63,7 @@ def test_drained_site_still_serves_names_with_no_other_healthy_address() -> None
 
 def test_drained_site_stays_published_while_the_health_of_the_others_is_unknown() -> None:
     """Unknown is not down, but an address of unknown health cannot be relied on alone either."""
-    sim = start_sim(balancer(WWW, at("fra", FRA_1), at("ams", AMS_1)))
+    sim = start_sim(balancer(WWW, site_endpoint("fra", FRA_1), site_endpoint("ams", AMS_1)))
     sim.vote_all({AMS_1: "unknown"})
     assert sim.command("drain", "site:fra").ok
     sim.wait(5)
@@ -77,7 +77,14 @@ def test_drained_site_stays_published_while_the_health_of_the_others_is_unknown(
 
 
 def test_endpoint_override_takes_precedence_over_its_site_override() -> None:
-    sim = start_sim(balancer(WWW, at("fra", FRA_1), at("fra", FRA_2), at("ams", AMS_1)))
+    sim = start_sim(
+        balancer(
+            WWW,
+            site_endpoint("fra", FRA_1),
+            site_endpoint("fra", FRA_2),
+            site_endpoint("ams", AMS_1),
+        )
+    )
     assert sim.command("force-up", FRA_1).ok
     assert sim.command("drain", "site:fra").ok
     assert sim.dns(WWW) == (FRA_1, AMS_1)
@@ -86,8 +93,8 @@ def test_endpoint_override_takes_precedence_over_its_site_override() -> None:
 
 
 def test_a_site_can_be_drained_in_one_name_alone() -> None:
-    www = balancer(WWW, at("fra", FRA_1), at("ams", AMS_1))
-    sim = start_sim(www, balancer(API, at("fra", FRA_2), at("ams", AMS_2)))
+    www = balancer(WWW, site_endpoint("fra", FRA_1), site_endpoint("ams", AMS_1))
+    sim = start_sim(www, balancer(API, site_endpoint("fra", FRA_2), site_endpoint("ams", AMS_2)))
     assert sim.command("drain", "site:fra", lb=WWW).ok
     assert (sim.dns(WWW), sim.dns(API)) == ((AMS_1,), (FRA_2, AMS_2))
     assert sim.command("clear", "site:fra", lb=API).ok
@@ -98,7 +105,7 @@ def test_a_site_can_be_drained_in_one_name_alone() -> None:
 
 
 def test_site_drain_below_min_published_is_refused_unless_the_operator_insists() -> None:
-    endpoints = (at("fra", FRA_1), at("ams", AMS_1))
+    endpoints = (site_endpoint("fra", FRA_1), site_endpoint("ams", AMS_1))
     sim = start_sim(balancer(WWW, *endpoints, min_published=2))
     response = sim.command("drain", "site:fra")
     assert not response.ok
@@ -108,7 +115,9 @@ def test_site_drain_below_min_published_is_refused_unless_the_operator_insists()
 
 
 def test_site_that_is_down_can_be_drained_despite_min_published() -> None:
-    sim = start_sim(balancer(WWW, at("fra", FRA_1), at("ams", AMS_1), min_published=2))
+    sim = start_sim(
+        balancer(WWW, site_endpoint("fra", FRA_1), site_endpoint("ams", AMS_1), min_published=2)
+    )
     sim.vote_all({FRA_1: "down"})
     sim.wait(5)
     assert sim.command("drain", "site:fra").ok
@@ -116,12 +125,12 @@ def test_site_that_is_down_can_be_drained_despite_min_published() -> None:
 
 @pytest.mark.parametrize("subject", ["site:", "site:no where", "site:ber"])
 def test_an_unknown_site_is_refused(subject: str) -> None:
-    sim = start_sim(balancer(WWW, at("fra", FRA_1)))
+    sim = start_sim(balancer(WWW, site_endpoint("fra", FRA_1)))
     assert not sim.command("drain", subject).ok
 
 
 def test_site_drain_without_expiry_raises_an_alert_with_the_clear_command() -> None:
-    sim = start_sim(balancer(WWW, at("fra", FRA_1), at("ams", AMS_1)))
+    sim = start_sim(balancer(WWW, site_endpoint("fra", FRA_1), site_endpoint("ams", AMS_1)))
     assert sim.command("drain", "site:fra").ok
     sim.now = sim.now.later(7 * 86400)
     sim.feed(DeadlineReached())
@@ -130,7 +139,7 @@ def test_site_drain_without_expiry_raises_an_alert_with_the_clear_command() -> N
 
 
 def site_endpoints(site: str, network: str, count: int, priority: int = 0) -> list[Endpoint]:
-    return [at(site, f"{network}.{i}", priority) for i in range(1, count + 1)]
+    return [site_endpoint(site, f"{network}.{i}", priority) for i in range(1, count + 1)]
 
 
 FRA, AMS = site_endpoints("fra", "192.0.2", 8), site_endpoints("ams", "198.51.100", 4)
@@ -145,7 +154,7 @@ def test_failure_of_one_whole_site_is_exempt_from_the_withdrawal_limit() -> None
     sim = start_sim(balancer(WWW, *FRA, *AMS))
     fail(sim, FRA)
     assert sorted(sim.dns(WWW)) == [e.address for e in AMS]
-    assert not sim.held()
+    assert not sim.held_ids()
 
 
 @pytest.mark.parametrize("pause_s", [0, 10])
@@ -159,14 +168,14 @@ def test_two_sites_that_fail_at_once_are_held(pause_s: float) -> None:
     else:
         fail(sim, FRA + AMS[1:])
         assert len(sim.dns(WWW)) == 6
-    assert len(sim.held()) == 1
+    assert len(sim.held_ids()) == 1
 
 
 def test_withdrawal_limit_applies_to_a_name_with_only_one_site() -> None:
     sim = start_sim(balancer(WWW, *FRA, *site_endpoints("fra", "198.51.100", 4)))
     fail(sim, FRA)
     assert len(sim.dns(WWW)) == 6
-    assert len(sim.held()) == 1
+    assert len(sim.held_ids()) == 1
 
 
 def test_failover_to_a_standby_site_and_back_in_one_window_needs_no_approval() -> None:
@@ -178,7 +187,7 @@ def test_failover_to_a_standby_site_and_back_in_one_window_needs_no_approval() -
     sim.vote_all("up")
     sim.wait(10)
     assert sorted(sim.dns(WWW)) == [e.address for e in FRA]
-    assert not sim.held()
+    assert not sim.held_ids()
 
 
 def test_zero_max_withdraw_also_applies_to_a_whole_site() -> None:

@@ -20,11 +20,11 @@ def healthy_sim(*addresses: str, **policy: object) -> ControllerSim:
     sim = ControllerSim(settings(balancer(WWW, *addresses, **policy))).start()
     sim.vote_all("up")
     sim.wait(5)
-    assert published(sim) == addresses
+    assert published_ips(sim) == addresses
     return sim
 
 
-def published(sim: ControllerSim, name: str = WWW) -> tuple[str, ...]:
+def published_ips(sim: ControllerSim, name: str = WWW) -> tuple[str, ...]:
     return sim.dns(name) + sim.dns(name, "AAAA")
 
 
@@ -34,7 +34,7 @@ def fail_in_turn(sim: ControllerSim, *addresses: str, gap_s: float = 1.0) -> Non
         sim.wait(gap_s)
 
 
-def restarted(old_sim: ControllerSim, *, down_s: float = 1.0, **options: object) -> ControllerSim:
+def restart(old_sim: ControllerSim, *, down_s: float = 1.0, **options: object) -> ControllerSim:
     """Another process that takes over what was stored."""
     new_sim = ControllerSim(
         replace(old_sim.settings, **options),  # type: ignore[arg-type]
@@ -49,13 +49,13 @@ def restarted(old_sim: ControllerSim, *, down_s: float = 1.0, **options: object)
 def test_all_addresses_are_republished_when_the_last_one_fails(addresses: tuple[str, ...]) -> None:
     sim = healthy_sim(*addresses)
     fail_in_turn(sim, *addresses)
-    assert published(sim) == addresses
+    assert published_ips(sim) == addresses
     for first in addresses:
         sim.vote_all({first: "up"})
         sim.wait(0.5)
-        assert published(sim) == addresses, "the set is whole throughout the recovery"
+        assert published_ips(sim) == addresses, "the set is whole throughout the recovery"
     sim.wait(60)
-    assert published(sim) == addresses
+    assert published_ips(sim) == addresses
 
 
 def test_address_withdrawn_over_ten_minutes_ago_is_not_republished() -> None:
@@ -64,7 +64,7 @@ def test_address_withdrawn_over_ten_minutes_ago_is_not_republished() -> None:
     fail_in_turn(sim, A, gap_s=595)
     fail_in_turn(sim, B, gap_s=15)
     fail_in_turn(sim, C)
-    assert published(sim) == (B, C)
+    assert published_ips(sim) == (B, C)
 
 
 @pytest.mark.parametrize("kind", ["drain", "force-down"])
@@ -74,7 +74,7 @@ def test_address_withdrawn_by_an_override_is_not_republished(kind: CommandKind) 
     fail_in_turn(sim, A)
     assert sim.command(kind, A).ok
     fail_in_turn(sim, B, C)
-    assert published(sim) == (B, C)
+    assert published_ips(sim) == (B, C)
 
 
 def test_addresses_still_down_after_the_recovery_grace_period_are_withdrawn() -> None:
@@ -82,9 +82,9 @@ def test_addresses_still_down_after_the_recovery_grace_period_are_withdrawn() ->
     fail_in_turn(sim, A, B, C)
     sim.vote_all({B: "up"})
     sim.wait(12.9)
-    assert published(sim) == (A, B, C)
+    assert published_ips(sim) == (A, B, C)
     sim.wait(0.2)
-    assert published(sim) == (B,)
+    assert published_ips(sim) == (B,)
 
 
 def test_an_endpoint_that_flaps_during_the_recovery_does_not_shrink_the_set() -> None:
@@ -94,30 +94,30 @@ def test_an_endpoint_that_flaps_during_the_recovery_does_not_shrink_the_set() ->
         sim.vote_all({B: "up"})
         sim.wait(2)
         sim.vote_all({B: "down"})
-        assert published(sim) == (A, B, C)
+        assert published_ips(sim) == (A, B, C)
         sim.vote_all({C: "up"})
         sim.wait(1)
-    assert published(sim) == (A, B, C)
+    assert published_ips(sim) == (A, B, C)
     sim.wait(20)
-    assert published(sim) == (C,)
+    assert published_ips(sim) == (C,)
 
 
 def test_total_outage_does_not_republish_a_long_withdrawn_address() -> None:
     sim = healthy_sim(A, B, C)
     fail_in_turn(sim, A, gap_s=601)
     fail_in_turn(sim, B, C)
-    assert published(sim) == (B, C)
+    assert published_ips(sim) == (B, C)
 
 
 def test_ten_minute_republish_window_keeps_running_across_a_restart() -> None:
     for downtime_s, expected in ((300, (A, B, C)), (700, (B, C))):
         sim = healthy_sim(A, B, C)
         fail_in_turn(sim, A, gap_s=100)
-        sim = restarted(sim, down_s=downtime_s)
+        sim = restart(sim, down_s=downtime_s)
         sim.vote_all({A: "down", B: "up", C: "up"})
         sim.wait(5)
         fail_in_turn(sim, B, C)
-        assert published(sim) == expected
+        assert published_ips(sim) == expected
 
 
 @pytest.mark.parametrize("together", [True, False])
@@ -128,20 +128,20 @@ def test_total_outage_state_survives_a_restart(together: bool) -> None:
         sim.vote_all("down")
     else:
         fail_in_turn(sim, A, B, IPV6_A)
-    sim = restarted(sim)
+    sim = restart(sim)
     sim.vote_all({A: "down", B: "up", IPV6_A: "down"})
-    assert published(sim) == (A, B, IPV6_A)
+    assert published_ips(sim) == (A, B, IPV6_A)
     sim.wait(5)
-    assert published(sim) == (A, B, IPV6_A)
+    assert published_ips(sim) == (A, B, IPV6_A)
     sim.vote_all({IPV6_A: "up"})
     sim.wait(60)
-    assert published(sim) == (B, IPV6_A)
+    assert published_ips(sim) == (B, IPV6_A)
 
 
 def test_single_failure_during_a_restart_is_not_a_total_outage() -> None:
-    sim = restarted(healthy_sim(A, B, C))
+    sim = restart(healthy_sim(A, B, C))
     sim.vote_all({A: "down", B: "up", C: "up"})
-    assert published(sim) == (B, C)
+    assert published_ips(sim) == (B, C)
 
 
 def test_new_leader_continues_the_recovery_grace_period() -> None:
@@ -156,9 +156,9 @@ def test_new_leader_continues_the_recovery_grace_period() -> None:
     new_sim.feed(LeaseChanged(new_sim.lease()))
     new_sim.vote_all({})
     new_sim.wait(5)
-    assert published(new_sim) == (A, B, C)
+    assert published_ips(new_sim) == (A, B, C)
     new_sim.wait(10)
-    assert published(new_sim) == (A,)
+    assert published_ips(new_sim) == (A,)
 
 
 def test_names_that_share_an_endpoint_are_evaluated_independently() -> None:
@@ -166,14 +166,14 @@ def test_names_that_share_an_endpoint_are_evaluated_independently() -> None:
     sim.vote_all("up")
     sim.wait(5)
     fail_in_turn(sim, A, B)
-    assert published(sim) == (A, B), "all of it is dead"
-    assert published(sim, API) == (C,), "one of it lives"
+    assert published_ips(sim) == (A, B), "all of it is dead"
+    assert published_ips(sim, API) == (C,), "one of it lives"
     fail_in_turn(sim, C)
-    assert published(sim, API) == (B, C)
+    assert published_ips(sim, API) == (B, C)
     sim.vote_all({B: "up"})
     sim.wait(20)
-    assert published(sim) == (B,)
-    assert published(sim, API) == (B,)
+    assert published_ips(sim) == (B,)
+    assert published_ips(sim, API) == (B,)
 
 
 def test_a_reload_during_the_outage_changes_nothing() -> None:
@@ -184,10 +184,10 @@ def test_a_reload_during_the_outage_changes_nothing() -> None:
     sim.settings = replace(sim.settings, loadbalancers=(changed_lb,))
     sim._votes.clear()
     sim.feed(SettingsChanged(sim.settings))
-    assert published(sim) == (A, B, C)
+    assert published_ips(sim) == (A, B, C)
     sim.vote_all({A: "down", B: "up", C: "down"})
     sim.wait(5)
-    assert published(sim) == (A, B, C)
+    assert published_ips(sim) == (A, B, C)
 
 
 def test_republished_addresses_are_withdrawn_after_the_outage_without_approval() -> None:
@@ -197,24 +197,24 @@ def test_republished_addresses_are_withdrawn_after_the_outage_without_approval()
     fail_in_turn(sim, B, gap_s=61)
     fail_in_turn(sim, C, gap_s=61)
     fail_in_turn(sim, D, gap_s=61)
-    assert published(sim) == (A, B, C, D)
+    assert published_ips(sim) == (A, B, C, D)
     sim.vote_all({D: "up"})
     sim.wait(20)
-    assert published(sim) == (D,)
-    assert not sim.held()
+    assert published_ips(sim) == (D,)
+    assert not sim.held_ids()
 
 
 def test_what_the_guard_held_is_held_after_the_outage_too() -> None:
     sim = healthy_sim(A, B, C, D, max_withdraw=0.5)
     sim.vote_all({A: "down", B: "down", C: "down"})
-    assert published(sim) == (C, D)
-    (held_id,) = sim.held()
+    assert published_ips(sim) == (C, D)
+    (held_id,) = sim.held_ids()
     sim.vote_all({D: "down"})
-    assert published(sim) == (A, B, C, D)
+    assert published_ips(sim) == (A, B, C, D)
     sim.vote_all({D: "up"})
     sim.wait(20)
-    assert published(sim) == (C, D)
-    assert sim.held() == [held_id]
+    assert published_ips(sim) == (C, D)
+    assert sim.held_ids() == [held_id]
 
 
 def test_withdrawing_republished_addresses_counts_against_the_limit() -> None:
@@ -223,22 +223,22 @@ def test_withdrawing_republished_addresses_counts_against_the_limit() -> None:
     sim = healthy_sim(*sorted(addresses))
     fail_in_turn(sim, *addresses[:10], gap_s=0.1)
     fail_in_turn(sim, *addresses[10:], gap_s=0.1)
-    assert len(published(sim)) == 20
+    assert len(published_ips(sim)) == 20
     sim.vote_all(dict.fromkeys(addresses[10:], "up"))
     sim.wait(30)
-    assert len(published(sim)) == 10
+    assert len(published_ips(sim)) == 10
     sim.vote_all(dict.fromkeys(addresses[10:19], "down"))
-    assert len(published(sim)) == 10
+    assert len(published_ips(sim)) == 10
 
 
 def test_address_withdrawn_with_approval_is_not_republished() -> None:
     """Neither an approved withdrawal nor a drain counts as a withdrawal for health alone."""
     sim = healthy_sim(A, B, C, D, max_withdraw=0.25)
     sim.vote_all({A: "down", B: "down"})
-    assert sim.command("approve", *sim.held()).ok
-    assert published(sim) == (C, D)
+    assert sim.command("approve", *sim.held_ids()).ok
+    assert published_ips(sim) == (C, D)
     fail_in_turn(sim, C, D, gap_s=61)
-    assert published(sim) == (A, C, D)
+    assert published_ips(sim) == (A, C, D)
 
 
 def test_manually_removed_address_is_not_republished() -> None:
@@ -247,19 +247,19 @@ def test_manually_removed_address_is_not_republished() -> None:
     sim.publish(WWW, B, C)
     assert sim.command("sync").ok
     sim.wait(5)
-    assert published(sim) == (B, C)
+    assert published_ips(sim) == (B, C)
 
 
 def test_a_first_start_into_an_outage_publishes_nothing() -> None:
     sim = ControllerSim(settings(balancer(WWW, A, B))).start()
     sim.vote_all("down")
     sim.wait(30)
-    assert published(sim) == ()
+    assert published_ips(sim) == ()
     sim.vote_all({A: "up", B: "up"})
     sim.wait(4)
-    assert published(sim) == (A, B)
+    assert published_ips(sim) == (A, B)
     sim.vote_all({A: "down"})
-    assert published(sim) == (B,), "it was never published before: nothing waits for its return"
+    assert published_ips(sim) == (B,), "it was never published before: nothing waits for its return"
 
 
 def test_when_all_down_all_keeps_every_address_during_the_recovery_grace_period() -> None:
@@ -267,16 +267,16 @@ def test_when_all_down_all_keeps_every_address_during_the_recovery_grace_period(
     fail_in_turn(sim, A, B, C)
     sim.vote_all({C: "up"})
     sim.wait(5)
-    assert published(sim) == (A, B, C)
+    assert published_ips(sim) == (A, B, C)
     sim.wait(10)
-    assert published(sim) == (C,)
+    assert published_ips(sim) == (C,)
 
 
 def alert_texts(status: Status, kind: str) -> list[str]:
     return [alert.sentence for alert in status.attention if alert.kind == kind]
 
 
-def attention(sim: ControllerSim, kind: str) -> list[tuple[str, str]]:
+def alerts_of(sim: ControllerSim, kind: str) -> list[tuple[str, str]]:
     return [
         (alert.severity, alert.sentence) for alert in sim.status.attention if alert.kind == kind
     ]
@@ -285,27 +285,27 @@ def attention(sim: ControllerSim, kind: str) -> list[tuple[str, str]]:
 def test_losing_all_addresses_of_one_family_raises_a_warning() -> None:
     """The name is served and the status would be green, but clients without IPv6 get no address."""
     sim = healthy_sim(A, B, IPV6_A)
-    assert attention(sim, "family-down") == []
+    assert alerts_of(sim, "family-down") == []
     sim.vote_all({A: "down", B: "down"})
-    assert published(sim) == (IPV6_A,)
-    ((severity, sentence),) = attention(sim, "family-down")
+    assert published_ips(sim) == (IPV6_A,)
+    ((severity, sentence),) = alerts_of(sim, "family-down")
     assert severity == "warning"
     assert sentence == f"{WWW}: all IPv4 addresses are down, so it has no IPv4 record in DNS"
     sim.vote_all({A: "up"})
     sim.wait(20)
-    assert attention(sim, "family-down") == []
+    assert alerts_of(sim, "family-down") == []
 
 
 def test_removed_unhealthy_address_is_withdrawn_before_its_replacement_is_up() -> None:
     """Rule 4.10 of `safety.md`."""
     sim = healthy_sim(A, B, min_published=2)
     fail_in_turn(sim, A)
-    assert published(sim) == (A, B)
+    assert published_ips(sim) == (A, B)
     lb = balancer(WWW, B, C, min_published=2)
     sim.settings = replace(sim.settings, loadbalancers=(lb,))
     sim.feed(SettingsChanged(sim.settings))
     sim.vote_all({B: "up"})
-    assert published(sim) == (B,)
+    assert published_ips(sim) == (B,)
 
 
 def test_replacement_with_unknown_health_raises_a_warning_after_a_minute() -> None:
@@ -314,17 +314,17 @@ def test_replacement_with_unknown_health_raises_a_warning_after_a_minute() -> No
     sim.feed(SettingsChanged(sim.settings))
     sim.vote_all({A: "up"})
     sim.wait(50)
-    assert attention(sim, "awaited") == []
+    assert alerts_of(sim, "awaited") == []
     sim.wait(20)
-    ((severity, sentence),) = attention(sim, "awaited")
+    ((severity, sentence),) = alerts_of(sim, "awaited")
     assert severity == "warning"
     assert sentence.startswith(f"{WWW}: waiting for health check results for {C}; until then")
     assert sentence.endswith("addresses that were removed from the configuration stay in DNS")
-    assert published(sim) == (A, B)
+    assert published_ips(sim) == (A, B)
     sim.vote_all({C: "up"})
     sim.wait(5)
-    assert attention(sim, "awaited") == []
-    assert published(sim) == (A, C)
+    assert alerts_of(sim, "awaited") == []
+    assert published_ips(sim) == (A, C)
 
 
 def test_losing_an_address_family_of_a_standby_priority_raises_an_alert() -> None:
@@ -339,8 +339,8 @@ def test_losing_an_address_family_of_a_standby_priority_raises_an_alert() -> Non
     sim.vote_all({first: "down", second: "up", ipv4: "up"})
     sim.wait(5)
     assert sim.dns(WWW) == (ipv4,)
-    assert attention(sim, "family-down") == []
+    assert alerts_of(sim, "family-down") == []
     sim.vote_all({ipv4: "down"})
     sim.wait(5)
     assert sim.dns(WWW) == ()
-    assert len(attention(sim, "family-down")) == 1
+    assert len(alerts_of(sim, "family-down")) == 1

@@ -7,7 +7,7 @@ from tests.decide.controller_sim import ControllerSim, balancer, endpoint, setti
 
 WWW = "www.example.org"
 A, B, C, D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
-FOREIGN = "203.0.113.9"
+FOREIGN_IP = "203.0.113.9"
 
 
 def sim_with_active_config(
@@ -33,7 +33,7 @@ def next_leader(
     return sim
 
 
-def at(address: str, priority: int = 0, path: str = "") -> object:
+def endpoint_at(address: str, priority: int = 0, path: str = "") -> object:
     url = f"http://{address}:80/{path}" if path else f"tcp://{address}:80"
     return endpoint(url, address, priority)
 

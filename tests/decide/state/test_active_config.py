@@ -15,7 +15,7 @@ from dnslb.model.operator_commands import Command
 from dnslb.model.state.stored_state import ActivateConfig, ConfigDigests
 from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
 from tests.decide.state.active_config_setup import (
-    FOREIGN,
+    FOREIGN_IP,
     WWW,
     A,
     B,
@@ -38,7 +38,7 @@ def test_config_differences_of_a_new_leader_are_held() -> None:
     assert alert.sentence.startswith(f"the leader's new configuration of {WWW} ")
     assert f"would withdraw {C}, add {D} and set the TTL to 300," in alert.sentence
     assert "give all Raft voters the same configuration" in alert.next
-    assert not sim.applied
+    assert not sim.applied_plans
     [change] = [view for view in sim.status.changes if view.state == "held"]
     assert (change.before, change.after) == ((A, B, C), (A, B, D))
     assert change.cause == "configuration"
@@ -83,7 +83,7 @@ def test_deleting_a_name_that_the_leader_lacks_removes_it_from_the_active_config
 
 def test_outdated_leader_does_not_undo_a_removal_whose_write_is_unconfirmed() -> None:
     old_sim = sim_with_active_config(lb(A, B, C))
-    old_sim.slow = True
+    old_sim.hold_writes = True
     reload(old_sim, lb(A, B), digest="new")
     old_sim.publish(WWW, A, B)
     outdated = settings(lb(A, B, C), digest="old")
@@ -118,11 +118,11 @@ def test_failover_continues_while_a_config_change_is_held() -> None:
 
 def test_the_id_of_what_is_held_does_not_change_with_health() -> None:
     sim = next_leader(sim_with_active_config(lb(A, B, C)), lb(A, B, ttl=60))
-    held_ids = sim.held()
+    held_ids = sim.held_ids()
     sim.vote_all({B: "down"})
     sim.wait(5)
     assert sim.dns(WWW) == (A, C)
-    assert sim.held() == held_ids
+    assert sim.held_ids() == held_ids
     assert sim.command("approve", *held_ids).ok
     assert sim.dns(WWW) == (A,)
 
@@ -139,7 +139,7 @@ def test_held_config_is_applied_once_all_voters_have_it() -> None:
     assert sim.state.checkpoint.precedent.digest == "new"
     sim.feed(MemberConfigsCompared(""))
     sim.wait(5)
-    assert not sim.held()
+    assert not sim.held_ids()
 
 
 def test_new_leader_with_the_active_config_needs_no_activation() -> None:
@@ -172,7 +172,7 @@ def test_active_config_is_stored_before_dns_is_written(agreed: bool) -> None:
         reload(sim, lb(A, C), digest="newer")
     sim.wait(8)
     assert sim.dns(WWW) == (A, B)
-    [commit] = sim.commits_held
+    [commit] = sim.pending_commits
     assert [type(one) for one in commit.changes] == [ActivateConfig]
     sim.finish_commits()
     sim.wait(5)
@@ -182,7 +182,7 @@ def test_active_config_is_stored_before_dns_is_written(agreed: bool) -> None:
 def test_config_activation_is_retried_after_a_store_failure() -> None:
     sim = next_leader(sim_with_active_config(lb(A, B)), lb(A, B, C))
     sim.log.clear()
-    sim.fail_commit.extend(["the disk is full"] * 2)
+    sim.commit_errors.extend(["the disk is full"] * 2)
     sim.feed(MemberConfigsCompared("new"))
     assert ("state-store", "cannot save state: the disk is full") in sim.log
     assert sim.dns(WWW) == (A, B)
@@ -191,7 +191,7 @@ def test_config_activation_is_retried_after_a_store_failure() -> None:
     assert sim.dns(WWW) == (A, B, C)
     assert [kind for kind, _ in sim.log].count("configuration") == 1
     # After a success the patience is as short as at first.
-    sim.fail_commit.append("the disk is full")
+    sim.commit_errors.append("the disk is full")
     reload(sim, lb(A, C), digest="newer", wait_s=1.5)
     assert sim.state.checkpoint.precedent.digest == "newer"
 
@@ -205,7 +205,7 @@ def test_failover_continues_while_a_config_cannot_be_activated(ruling: bool) -> 
     sim = ControllerSim(
         settings(lb(A, B), digest="new"), records=old_sim.records, state=old_sim.state
     )
-    sim.refuse_in_force = "start the newer dnslb everywhere first"
+    sim.activation_error = "start the newer dnslb everywhere first"
     sim.start()
     sim.feed(MemberConfigsCompared("new"))
     sim.vote_all("up")
@@ -214,7 +214,7 @@ def test_failover_continues_while_a_config_cannot_be_activated(ruling: bool) -> 
     sim.vote_all({B: "down"})
     sim.wait(200)
     assert sim.dns(WWW) == ((A, C) if ruling else (A,))
-    sim.refuse_in_force = None
+    sim.activation_error = None
     sim.wait(100)
     assert sim.dns(WWW) == (A,)
     assert sim.state.checkpoint.precedent.digest == "new"
@@ -223,7 +223,7 @@ def test_failover_continues_while_a_config_cannot_be_activated(ruling: bool) -> 
 def test_pending_activation_is_dropped_if_voters_disagree_under_the_next_lease() -> None:
     """The voters agreed once, and do not any more when this instance leads again."""
     sim = next_leader(sim_with_active_config(lb(A, B)), lb(A, B, C))
-    sim.fail_commit.extend(["the disk is full"])
+    sim.commit_errors.extend(["the disk is full"])
     sim.feed(MemberConfigsCompared("new"))
     sim.feed(LeaseChanged(None))
     sim.feed(MemberConfigsCompared(""))
@@ -235,7 +235,7 @@ def test_pending_activation_is_dropped_if_voters_disagree_under_the_next_lease()
 
 def test_pending_activation_completes_under_the_next_lease() -> None:
     sim = next_leader(sim_with_active_config(lb(A, B)), lb(A, B, C))
-    sim.fail_commit.extend(["the disk is full"])
+    sim.commit_errors.extend(["the disk is full"])
     sim.feed(MemberConfigsCompared("new"))
     sim.feed(LeaseChanged(None))
     sim.feed(LeaseChanged(sim.lease(1)))
@@ -265,14 +265,14 @@ def test_two_reloads_and_an_approval_during_a_pending_commit_all_take_effect() -
         *(lb(A), balancer(api, A, B), balancer(mail, A, B)),
     )
     sim.hold_commits = True
-    held_ids = sim.held()
+    held_ids = sim.held_ids()
     reload(sim, lb(A), balancer(api, A), balancer(mail, A, B), digest="newer")
     reload(sim, lb(A), balancer(api, A), balancer(mail, A), digest="newest")
     sim.feed(CommandReceived(7, Command("approve", tuple(held_ids), "kim", "test")))
     assert {sim.dns(name) for name in (WWW, api, mail)} == {(A, B)}
     sim.finish_commits()
     sim.wait(5)
-    assert sim.answers[7].ok
+    assert sim.responses[7].ok
     assert {sim.dns(name) for name in (WWW, api, mail)} == {(A,)}
     assert sim.state.checkpoint.precedent.digest == "newest"
 
@@ -286,14 +286,14 @@ def test_reload_activates_changes_only_for_names_that_were_not_held() -> None:
         balancer(other, A, B),
         balancer(changed, A),
     )
-    assert len(sim.held()) == 1
+    assert len(sim.held_ids()) == 1
     new_lb = balancer("new.example.org", D)
     reload(sim, lb(A, B), balancer(other, A), balancer(changed, A), new_lb, digest="newer")
     assert sim.dns(WWW) == (A, B, C)
     assert sim.dns(other) == (A,)
     assert sim.dns("new.example.org") == (D,)
     assert sim.state.checkpoint.precedent.digest not in ("", "old", "new", "newer")
-    assert sim.command("approve", *sim.held()).ok
+    assert sim.command("approve", *sim.held_ids()).ok
     assert sim.dns(WWW) == (A, B)
     assert sim.state.checkpoint.precedent.digest == "newer"
 
@@ -319,14 +319,14 @@ def test_approval_activates_the_config_of_one_name_only() -> None:
 
 def test_an_approved_configuration_passes_the_guard_like_a_reload() -> None:
     sim = next_leader(sim_with_active_config(lb(A, B, C, D)), lb(A, max_withdraw=0.5))
-    assert sim.command("approve", *sim.held()).ok
+    assert sim.command("approve", *sim.held_ids()).ok
     assert len(sim.dns(WWW)) == 2
     assert "held-withdrawal" in sim.kinds()
 
 
 def test_both_address_families_of_a_name_share_one_held_change() -> None:
     sim = next_leader(sim_with_active_config(lb(A, B, A6, B6)), lb(A, A6))
-    [id_] = sim.held()
+    [id_] = sim.held_ids()
     [alert] = [alert for alert in sim.status.attention if alert.kind == "held-configuration"]
     assert f"withdraw {B}, {B6}" in alert.sentence
     assert sim.command("approve", id_).ok
@@ -337,16 +337,16 @@ def test_name_missing_from_the_active_config_is_published_only_on_approval() -> 
     new_name = "new.example.org"
     sim = next_leader(sim_with_active_config(lb(A)), lb(A), balancer(new_name, B))
     assert sim.dns(new_name) == ()
-    assert sim.command("approve", *sim.held()).ok
+    assert sim.command("approve", *sim.held_ids()).ok
     assert sim.dns(new_name) == (B,)
 
 
 def test_name_missing_from_the_active_config_is_not_adopted_without_approval() -> None:
     new_name = "new.example.org"
     old_sim = sim_with_active_config(lb(A))
-    old_sim.publish(new_name, FOREIGN)
+    old_sim.publish(new_name, FOREIGN_IP)
     sim = next_leader(old_sim, lb(A), balancer(new_name, B), adopt_existing=True)
-    assert sim.dns(new_name) == (FOREIGN,)
+    assert sim.dns(new_name) == (FOREIGN_IP,)
     assert sim.kinds().count("held-configuration") == 1
 
 
@@ -366,5 +366,5 @@ def test_leader_with_an_invalid_config_for_a_name_keeps_its_active_config() -> N
     assert second.state.checkpoint.precedent.prints == first.state.checkpoint.precedent.prints
     assert second.dns(WWW) == (A,)
     third = next_leader(second, www, api, digest="old")
-    assert not third.held()
+    assert not third.held_ids()
     assert third.dns(WWW) == (A,)

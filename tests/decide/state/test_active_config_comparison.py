@@ -8,13 +8,13 @@ from dnslb.election import state_codec
 from dnslb.election.raft.storage import state_machine
 from dnslb.model.state.stored_state import ActivateConfig, RecordDecisions
 from tests.decide.state.active_config_setup import (
-    FOREIGN,
+    FOREIGN_IP,
     WWW,
     A,
     B,
     C,
     D,
-    at,
+    endpoint_at,
     lb,
     next_leader,
     sim_with_active_config,
@@ -23,7 +23,10 @@ from tests.decide.state.active_config_setup import (
 
 def test_endpoint_failing_a_check_that_is_not_yet_active_is_not_withdrawn() -> None:
     """A wrong path in one file looks like a failure, but the active check has not failed."""
-    sim = next_leader(sim_with_active_config(lb(at(A), at(B))), lb(at(A), at(B, path="typo")))
+    sim = next_leader(
+        sim_with_active_config(lb(endpoint_at(A), endpoint_at(B))),
+        lb(endpoint_at(A), endpoint_at(B, path="typo")),
+    )
     sim.vote_all({B: "down"})
     sim.wait(5)
     assert sim.dns(WWW) == (A, B)
@@ -34,7 +37,10 @@ def test_endpoint_failing_a_check_that_is_not_yet_active_is_not_withdrawn() -> N
 
 
 def test_unapproved_priority_change_moves_no_traffic() -> None:
-    sim = next_leader(sim_with_active_config(lb(at(A), at(B, 1))), lb(at(A, 1), at(B)))
+    sim = next_leader(
+        sim_with_active_config(lb(endpoint_at(A), endpoint_at(B, 1))),
+        lb(endpoint_at(A, 1), endpoint_at(B)),
+    )
     assert sim.dns(WWW) == (A,)
     sim.vote_all({A: "down"})
     sim.wait(5)
@@ -45,19 +51,19 @@ def test_unapproved_priority_change_moves_no_traffic() -> None:
 
 def test_priority_failover_works_if_both_configs_have_the_same_priorities() -> None:
     """The configurations differ in another setting of the name."""
-    old_sim = sim_with_active_config(lb(at(A), at(B, 1), min_published=1))
-    sim = next_leader(old_sim, lb(at(A), at(B, 1), up_after_s=4.0))
-    sim.slow = True
+    old_sim = sim_with_active_config(lb(endpoint_at(A), endpoint_at(B, 1), min_published=1))
+    sim = next_leader(old_sim, lb(endpoint_at(A), endpoint_at(B, 1), up_after_s=4.0))
+    sim.hold_writes = True
     sim.vote_all({A: "down"})
     sim.wait(5)
-    assert not sim.held()
-    sim.slow = False
+    assert not sim.held_ids()
+    sim.hold_writes = False
     sim.finish_writes()
     assert sim.dns(WWW) == (B,)
     sim.vote_all({A: "up"})
     sim.wait(20)
     assert sim.dns(WWW) == (A,)
-    assert not sim.held()
+    assert not sim.held_ids()
 
 
 def test_fallback_works_if_both_configs_have_it() -> None:
@@ -79,7 +85,7 @@ def test_overrides_and_drift_repair_work_while_a_config_change_is_held() -> None
     sim = next_leader(sim_with_active_config(lb(A, B, C)), lb(A, B))
     assert sim.command("drain", A, reason="a new disk").ok
     assert sim.dns(WWW) == (B, C)
-    sim.publish(WWW, C, FOREIGN, ttl=900)
+    sim.publish(WWW, C, FOREIGN_IP, ttl=900)
     sim.command("sync")
     assert sim.dns(WWW) == (B, C)
     assert sim.records[next(iter(sim.records))][0] == 60
@@ -90,7 +96,10 @@ def test_overrides_and_drift_repair_work_while_a_config_change_is_held() -> None
 
 def test_drift_repair_and_drain_work_on_an_endpoint_whose_config_differs() -> None:
     """The previous writer published it, so republishing it does not depend on the configuration."""
-    sim = next_leader(sim_with_active_config(lb(at(A), at(B))), lb(at(A), at(B, path="other")))
+    sim = next_leader(
+        sim_with_active_config(lb(endpoint_at(A), endpoint_at(B))),
+        lb(endpoint_at(A), endpoint_at(B, path="other")),
+    )
     sim.publish(WWW, A)
     sim.command("sync")
     assert sim.dns(WWW) == (A, B)

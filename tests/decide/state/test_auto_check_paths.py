@@ -25,7 +25,7 @@ def site(path: str = "/", options_path: str = "") -> LoadBalancer:
     return LoadBalancer(WWW, visits.checks, Policy(returns_at_once=True), visits=visits)
 
 
-def publishing(lb: LoadBalancer) -> ControllerSim:
+def published_sim(lb: LoadBalancer) -> ControllerSim:
     sim = ControllerSim(settings(lb))
     sim.publish(WWW, A, B)
     return sim.start()
@@ -49,7 +49,7 @@ def report_statuses(sim: ControllerSim, statuses: Mapping[str, tuple[str, str]])
 
 
 def test_failed_options_request_withdraws_a_server_whose_page_is_cached() -> None:
-    sim = publishing(site(options_path="/api/x"))
+    sim = published_sim(site(options_path="/api/x"))
     report_statuses(sim, {A: ("200", "404"), B: ("200", "501")})
     assert sim.dns(WWW) == (A, B)
     report_statuses(sim, {A: ("200", "405"), B: ("200", "502")})
@@ -60,7 +60,7 @@ def test_failed_options_request_withdraws_a_server_whose_page_is_cached() -> Non
 
 
 def test_misspelled_path_is_reported_and_leaves_dns_unchanged() -> None:
-    sim = publishing(site("/helth"))
+    sim = published_sim(site("/helth"))
     report_statuses(sim, {A: ("404", ""), B: ("404", "")})
     assert sim.dns(WWW) == (A, B)
     (alert,) = [one for one in sim.status.attention if one.kind == "visitors"]
@@ -69,7 +69,7 @@ def test_misspelled_path_is_reported_and_leaves_dns_unchanged() -> None:
 
 
 def test_adding_a_path_keeps_drains_and_the_detected_check() -> None:
-    sim = publishing(site())
+    sim = published_sim(site())
     report_statuses(sim, {A: ("200", ""), B: ("200", "")})
     assert sim.command("drain", B, lb=WWW).ok
     sim.feed(SettingsChanged(settings(site("/health", "/health"))))
@@ -79,7 +79,7 @@ def test_adding_a_path_keeps_drains_and_the_detected_check() -> None:
 
 
 def test_changed_front_page_still_advises_learn_while_options_succeeds() -> None:
-    sim = publishing(site(options_path="/api/x"))
+    sim = published_sim(site(options_path="/api/x"))
     report_statuses(sim, {A: ("200", "404"), B: ("200", "404")})
     report_statuses(sim, {A: ("404", "404"), B: ("404", "404")})
     assert any(f"dnslbctl learn {WWW}" in alert.next for alert in sim.status.attention)

@@ -27,7 +27,7 @@ def report_for(sim: ControllerSim, responses: Responses, seconds: float = 5.0) -
         report(sim, responses)
 
 
-def publishing(*addresses: str, **options: object) -> ControllerSim:
+def published_sim(*addresses: str, **options: object) -> ControllerSim:
     sim = ControllerSim(settings(auto_checked_balancer(*addresses), **options))
     sim.publish(WWW, *addresses)
     return sim.start()
@@ -38,7 +38,7 @@ def urls(sim: ControllerSim) -> list[str]:
 
 
 def test_dns_is_unchanged_until_a_check_is_auto_detected_and_then_follows_health() -> None:
-    sim = publishing(A, B)
+    sim = published_sim(A, B)
     assert urls(sim)[:2] == [f"https://{A}:443/", f"http://{A}:80/"]
     report_for(sim, {A: (REFUSED, REFUSED), B: (REFUSED, REFUSED)}, 60)
     assert sim.dns(WWW) == (A, B)
@@ -58,7 +58,7 @@ def test_dns_is_unchanged_until_a_check_is_auto_detected_and_then_follows_health
 
 
 def test_status_shows_one_endpoint_per_address_regardless_of_its_checks() -> None:
-    sim = publishing(A, B)
+    sim = published_sim(A, B)
     url = f"https://{WWW}/"
 
     def endpoint_states() -> list[tuple[str, str, str]]:
@@ -75,7 +75,7 @@ def test_status_shows_one_endpoint_per_address_regardless_of_its_checks() -> Non
 
 def test_server_that_was_never_healthy_is_unknown_and_stays_published() -> None:
     """Safety rule 4.14."""
-    sim = publishing(A, B)
+    sim = published_sim(A, B)
     report_for(sim, {A: ("200", "200"), B: (REFUSED, REFUSED)}, 60)
     assert sim.dns(WWW) == (A, B)
     (alert,) = [alert for alert in sim.status.attention if alert.kind == "visitors"]
@@ -85,7 +85,7 @@ def test_server_that_was_never_healthy_is_unknown_and_stays_published() -> None:
 
 
 def test_once_healthy_server_that_fails_is_withdrawn_even_by_a_new_leader() -> None:
-    sim = publishing(A, B)
+    sim = published_sim(A, B)
     report_for(sim, {A: ("200", "200"), B: (REFUSED, REFUSED)}, 10)
     report_for(sim, {A: ("200", "200"), B: ("200", "200")}, 10)
     successor = ControllerSim(sim.settings, state=sim.state, records=sim.records)
@@ -96,7 +96,7 @@ def test_once_healthy_server_that_fails_is_withdrawn_even_by_a_new_leader() -> N
 
 def test_one_agent_alone_cannot_determine_the_auto_detected_check() -> None:
     """Safety rule 4.14."""
-    sim = publishing(A)
+    sim = published_sim(A)
     report(sim, {A: ("200", "200")}, "a1")
     assert f"http://{A}:80/" in urls(sim)
     report(sim, {A: ("200", "200")}, "a2")
@@ -104,7 +104,7 @@ def test_one_agent_alone_cannot_determine_the_auto_detected_check() -> None:
 
 
 def test_status_404_from_all_servers_counts_as_down_until_the_learn_command() -> None:
-    sim = publishing(A, B)
+    sim = published_sim(A, B)
     report_for(sim, {A: ("200", "200"), B: ("200", "200")})
     report_for(sim, {A: ("404", "404"), B: ("404", "404")}, 120)
     assert sim.status.loadbalancers[WWW].state == "down"
@@ -118,7 +118,7 @@ def test_status_404_from_all_servers_counts_as_down_until_the_learn_command() ->
 
 def test_temporary_certbot_listener_does_not_change_the_auto_detected_check() -> None:
     """Certbot listens on port 80 of a mail server for a few seconds."""
-    sim = publishing(A, B)
+    sim = published_sim(A, B)
     mail, certbot = (REFUSED, REFUSED), (REFUSED, "200")
     report_for(sim, {A: mail, B: mail})
     report_for(sim, {A: certbot, B: mail}, 20)
@@ -135,7 +135,7 @@ def test_temporary_certbot_listener_does_not_change_the_auto_detected_check() ->
 
 
 def test_check_moves_from_http_to_https_once_all_servers_serve_https() -> None:
-    sim = publishing(A, B)
+    sim = published_sim(A, B)
     report_for(sim, {A: (REFUSED, "200"), B: (REFUSED, "200")})
     assert f"tcp://{A}:80" in urls(sim)
     report_for(sim, {A: ("200", REFUSED), B: (REFUSED, "200")}, 60)
@@ -149,7 +149,7 @@ def test_check_moves_from_http_to_https_once_all_servers_serve_https() -> None:
 
 def test_auto_detected_https_check_never_downgrades_to_http() -> None:
     """Safety rule 4.14."""
-    sim = publishing(A)
+    sim = published_sim(A)
     report_for(sim, {A: ("200", "200")})
     report_for(sim, {A: (REFUSED, "200")}, 300)
     assert sim.status.loadbalancers[WWW].state == "down"
@@ -158,14 +158,14 @@ def test_auto_detected_https_check_never_downgrades_to_http() -> None:
 
 def test_auto_detected_check_never_starts_accepting_an_error_status() -> None:
     """Rule 4.14 of `safety.md`."""
-    sim = publishing(A)
+    sim = published_sim(A)
     report_for(sim, {A: (REFUSED, "200")})
     report_for(sim, {A: ("404", "502")}, 300)
     assert sim.status.loadbalancers[WWW].state == "down"
 
 
 def test_only_the_port_is_checked_if_agents_do_not_trust_the_certificate() -> None:
-    sim = publishing(A, B)
+    sim = published_sim(A, B)
     tls_error = "certificate: it is self-signed, not issued by our CA"
     report_for(sim, {A: (tls_error, REFUSED), B: (tls_error, REFUSED)})
     assert sim.status.loadbalancers[WWW].state == "healthy"
@@ -178,7 +178,7 @@ def test_only_the_port_is_checked_if_agents_do_not_trust_the_certificate() -> No
 
 
 def test_override_survives_a_change_of_the_auto_detected_check() -> None:
-    sim = publishing(A, B, adopt_existing=True)
+    sim = published_sim(A, B, adopt_existing=True)
     report_for(sim, {A: (REFUSED, REFUSED), B: (REFUSED, REFUSED)})
     response = sim.command("drain", A)
     assert (response.ok, response.sentence) == (True, f"{A} in {WWW} is drained")
@@ -192,7 +192,7 @@ def test_override_survives_a_change_of_the_auto_detected_check() -> None:
 
 @pytest.mark.parametrize("is_leader", [True, False])
 def test_only_the_leader_stores_auto_detected_checks(is_leader: bool) -> None:
-    sim = publishing(A)
+    sim = published_sim(A)
     if not is_leader:
         sim.feed(LeaseChanged(None))
     report_for(sim, {A: ("200", "200")})
@@ -200,7 +200,7 @@ def test_only_the_leader_stores_auto_detected_checks(is_leader: bool) -> None:
 
 
 def test_auto_detected_check_is_forgotten_when_the_name_stops_using_it() -> None:
-    sim = publishing(A)
+    sim = published_sim(A)
     report_for(sim, {A: ("200", "200")})
     assert sim.state.checkpoint.ways[WWW].lived == (A,)
     sim.feed(SettingsChanged(settings(balancer(WWW, A))))
@@ -209,8 +209,8 @@ def test_auto_detected_check_is_forgotten_when_the_name_stops_using_it() -> None
 
 
 def test_failure_to_store_an_auto_detected_check_is_reported_and_retried() -> None:
-    sim = publishing(A)
-    sim.fail_commit.extend(["b did not say that it would understand it"] * 2)
+    sim = published_sim(A)
+    sim.commit_errors.extend(["b did not say that it would understand it"] * 2)
     report_for(sim, {A: ("200", "200")}, 0)
     (alert,) = [alert for alert in sim.status.attention if alert.kind == "visitors"]
     assert "b did not say" in alert.sentence

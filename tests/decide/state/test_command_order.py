@@ -21,12 +21,12 @@ from dnslb.model.applied_commands import AppliedCommands
 from dnslb.model.command_stamp import Stamp, earliest
 from dnslb.model.operator_commands import HISTORY_MAX, Command, CommandKind
 from tests.decide.changes.held_change_setup import sim_with_held_change
-from tests.decide.changes.released_name_setup import OLD, sim_with_released_name
+from tests.decide.changes.released_name_setup import OLD_NAME, sim_with_released_name
 from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
 
 WWW, API = "www.example.org", "api.example.org"
 A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
-_numbers = count(1000)
+_sequence_numbers = count(1000)
 
 
 @pytest.fixture
@@ -39,25 +39,25 @@ def sim() -> ControllerSim:
     return new_sim
 
 
-def issue(sim: ControllerSim, line: str, **fields: object) -> Command:
+def stamp_command(sim: ControllerSim, line: str, **fields: object) -> Command:
     """Stamp a command, given as ``KIND [SUBJECT [LB]]``, without sending it."""
     kind, *args = line.split()
     sim.now = sim.now.later(0.001)
     stamp = Stamp.make(sim.state.operator.revision, sim.token, sim.now.boot)
-    id_, lb = str(next(_numbers)), args[1] if args[1:] else None
+    id_, lb = str(next(_sequence_numbers)), args[1] if args[1:] else None
     command = Command(kind, tuple(args[:1]), "kim", id_, lb, **fields)  # type: ignore[arg-type]
     return replace(command, id=id_, stamp=stamp)
 
 
 def send(sim: ControllerSim, command: Command) -> int:
-    ticket = next(_numbers)
+    ticket = next(_sequence_numbers)
     sim.feed(CommandReceived(ticket, command))
     return ticket
 
 
 def run(sim: ControllerSim, command: Command | str) -> RespondToCommand:
-    ticket = send(sim, issue(sim, command) if isinstance(command, str) else command)
-    return sim.answers[ticket]
+    ticket = send(sim, stamp_command(sim, command) if isinstance(command, str) else command)
+    return sim.responses[ticket]
 
 
 def restart(sim: ControllerSim) -> ControllerSim:
@@ -89,7 +89,7 @@ def restart(sim: ControllerSim) -> ControllerSim:
 def test_late_command_is_refused_as_superseded(
     sim: ControllerSim, earlier: str, later: str, restarts: bool
 ) -> None:
-    late_command = issue(sim, earlier)
+    late_command = stamp_command(sim, earlier)
     assert run(sim, later).ok
     sim = restart(sim) if restarts else sim
     old_state = sim.state.operator
@@ -114,7 +114,7 @@ def test_late_command_is_refused_as_superseded(
 def test_late_command_on_another_subject_is_applied(
     sim: ControllerSim, earlier: str, later: str
 ) -> None:
-    late_command = issue(sim, earlier)
+    late_command = stamp_command(sim, earlier)
     assert run(sim, later).ok
     assert run(sim, late_command).ok
     operator = sim.state.operator
@@ -126,9 +126,9 @@ def test_late_command_on_another_subject_is_applied(
 def test_later_command_wins_if_the_earlier_one_arrives_just_before_it(
     sim: ControllerSim, restarts: bool
 ) -> None:
-    earlier = issue(sim, f"force-up {B}")
+    earlier = stamp_command(sim, f"force-up {B}")
     sim = restart(sim) if restarts else sim
-    later = issue(sim, f"force-down {B}")
+    later = stamp_command(sim, f"force-down {B}")
     assert run(sim, earlier).ok
     assert run(sim, later).ok
     assert B not in sim.dns(WWW)
@@ -138,7 +138,7 @@ def test_command_issued_after_an_acknowledgement_survives_a_leader_change(
     sim: ControllerSim,
 ) -> None:
     run(sim, f"drain {B}")
-    clear = issue(sim, f"clear {B}")
+    clear = stamp_command(sim, f"clear {B}")
     sim = restart(sim)
     assert run(sim, clear).ok
     assert not sim.state.operator.overrides
@@ -147,7 +147,7 @@ def test_command_issued_after_an_acknowledgement_survives_a_leader_change(
 def test_command_of_a_former_lease_is_superseded_by_the_first_of_the_new_one(
     sim: ControllerSim,
 ) -> None:
-    late_command = issue(sim, f"clear {B}")
+    late_command = stamp_command(sim, f"clear {B}")
     sim = restart(sim)
     assert run(sim, f"drain {B}").ok
     assert "superseded" in run(sim, late_command).sentence
@@ -157,7 +157,7 @@ def test_command_of_a_former_lease_is_superseded_by_the_first_of_the_new_one(
 def test_command_that_was_stored_before_a_stamp_never_supersedes_it(sim: ControllerSim) -> None:
     run(sim, f"drain {B}")
     sim = restart(sim)
-    clear = issue(sim, f"clear {B}")
+    clear = stamp_command(sim, f"clear {B}")
     sim = restart(sim)
     assert run(sim, clear).ok
     assert B in sim.dns(WWW)
@@ -173,7 +173,7 @@ def delayed_across_a_leader_change(
     applied.record(sim.state.operator, sim.now.boot)
     sim = restart(sim)
     stamp = Stamp.make(sim.state.operator.revision, sim.token, issued_boot)
-    return sim, replace(issue(sim, line), stamp=applied.backdate(stamp))
+    return sim, replace(stamp_command(sim, line), stamp=applied.backdate(stamp))
 
 
 @pytest.mark.parametrize(
@@ -232,7 +232,7 @@ def test_stamp_that_a_former_leader_made_late_gives_way_to_a_backdated_one() -> 
 def test_late_command_for_the_same_state_keeps_the_later_expiry(
     sim: ControllerSim, line: str
 ) -> None:
-    late_command = issue(sim, line, expires_wall=sim.now.wall + 10)
+    late_command = stamp_command(sim, line, expires_wall=sim.now.wall + 10)
     run(sim, line)
     old_state = sim.state.operator
     assert run(sim, late_command).ok
@@ -241,7 +241,7 @@ def test_late_command_for_the_same_state_keeps_the_later_expiry(
 
 
 def test_late_drain_applies_where_a_later_drain_did_not(sim: ControllerSim) -> None:
-    late, later = issue(sim, f"drain {A}"), issue(sim, f"drain {A} {API}")
+    late, later = stamp_command(sim, f"drain {A}"), stamp_command(sim, f"drain {A} {API}")
     run(sim, later)
     assert run(sim, late).ok
     overrides = sim.state.operator.overrides.values()
@@ -251,8 +251,8 @@ def test_late_drain_applies_where_a_later_drain_did_not(sim: ControllerSim) -> N
 
 def test_late_approval_does_not_write_a_rejected_change() -> None:
     sim = sim_with_held_change()
-    (held_id,), before = sim.held(), sim.dns(WWW)
-    late_command = issue(sim, f"approve {held_id}")
+    (held_id,), before = sim.held_ids(), sim.dns(WWW)
+    late_command = stamp_command(sim, f"approve {held_id}")
     assert run(sim, f"drop {held_id}").ok
     assert "superseded" in run(sim, late_command).sentence
     assert sim.dns(WWW) == before
@@ -261,15 +261,15 @@ def test_late_approval_does_not_write_a_rejected_change() -> None:
 def test_late_release_does_not_cancel_a_requested_deletion() -> None:
     sim = sim_with_released_name()
     run(sim, "pause")
-    late_command = issue(sim, f"release {OLD}")
-    assert run(sim, issue(sim, f"release {OLD}", delete=True)).ok
+    late_command = stamp_command(sim, f"release {OLD_NAME}")
+    assert run(sim, stamp_command(sim, f"release {OLD_NAME}", delete=True)).ok
     assert "superseded" in run(sim, late_command).sentence
-    assert OLD in sim.state.operator.deletions
+    assert OLD_NAME in sim.state.operator.deletions
 
 
 def test_retry_gets_a_reply_but_is_not_applied_again(sim: ControllerSim) -> None:
     run(sim, f"drain {B}")
-    clear = issue(sim, f"clear {B}")
+    clear = stamp_command(sim, f"clear {B}")
     first = run(sim, clear)
     run(sim, f"drain {B}")
     sim = restart(sim)
@@ -283,25 +283,27 @@ def test_command_waits_for_the_commit_of_the_one_before(
     sim: ControllerSim, kind: CommandKind
 ) -> None:
     sim.hold_commits = True
-    send(sim, issue(sim, f"drain {B}"))
-    ticket = send(sim, issue(sim, f"{kind} {B}"))
-    assert ticket not in sim.answers
+    send(sim, stamp_command(sim, f"drain {B}"))
+    ticket = send(sim, stamp_command(sim, f"{kind} {B}"))
+    assert ticket not in sim.responses
     sim.finish_commits()
-    assert sim.answers[ticket].ok
+    assert sim.responses[ticket].ok
     assert B in sim.dns(WWW)
 
 
 def test_concurrent_drains_cannot_remove_every_healthy_address(sim: ControllerSim) -> None:
     sim.hold_commits = True
-    tickets = [send(sim, issue(sim, f"drain {one} {WWW}", insist=True)) for one in (A, B, C)]
+    tickets = [
+        send(sim, stamp_command(sim, f"drain {one} {WWW}", insist=True)) for one in (A, B, C)
+    ]
     sim.finish_commits()
-    assert [sim.answers[ticket].ok for ticket in tickets] == [True, True, False]
+    assert [sim.responses[ticket].ok for ticket in tickets] == [True, True, False]
 
 
 def test_command_older_than_the_history_is_refused_unless_it_changes_nothing(
     sim: ControllerSim,
 ) -> None:
-    clear, drain = issue(sim, f"clear {B}"), issue(sim, f"drain {B}")
+    clear, drain = stamp_command(sim, f"clear {B}"), stamp_command(sim, f"drain {B}")
     run(sim, f"drain {B}")
     for _ in range(HISTORY_MAX):
         run(sim, "resume")
@@ -318,7 +320,7 @@ def test_drains_issued_while_all_members_restart_apply_despite_a_full_history(
         run(sim, "resume")
     sim = restart(sim)
     lines = ("pause", f"clear {B}", f"drain {A} {API}", f"drain {B} {WWW}")
-    commands = [replace(issue(sim, line), reason="new") for line in lines]
+    commands = [replace(stamp_command(sim, line), reason="new") for line in lines]
     # The log is replayed only after the election, so no stored command is known to be earlier.
     applied_commands = AppliedCommands()
     applied_commands.record(sim.state.operator, sim.now.boot + 1)
@@ -332,7 +334,7 @@ def test_drains_issued_while_all_members_restart_apply_despite_a_full_history(
 
 
 def test_history_survives_the_raft_log_and_the_journal(sim: ControllerSim) -> None:
-    writer, reader = EventWriter(), EventReader(lambda zone, id_: sim.applied[0])
+    writer, reader = EventWriter(), EventReader(lambda zone, id_: sim.applied_plans[0])
     sizes = []
     for _ in range(10):
         run(sim, "resume")

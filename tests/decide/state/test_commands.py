@@ -12,12 +12,14 @@ from tests.decide.controller_sim import ControllerSim, balancer, endpoint, setti
 
 WWW = "www.example.org"
 A, B = "192.0.2.1", "192.0.2.2"
-SHARED = "http://10.0.0.1:8080/ready"
+SHARED_URL = "http://10.0.0.1:8080/ready"
 
 
 def test_drain_affects_only_one_of_two_addresses_that_share_a_health_check() -> None:
     """An override applies to an endpoint, not to others that share its monitor."""
-    sim = ControllerSim(settings(balancer(WWW, endpoint(SHARED, A), endpoint(SHARED, B)))).start()
+    sim = ControllerSim(
+        settings(balancer(WWW, endpoint(SHARED_URL, A), endpoint(SHARED_URL, B)))
+    ).start()
     sim.vote_all("up")
     sim.wait(5)
     response = sim.command("drain", A)
@@ -26,7 +28,7 @@ def test_drain_affects_only_one_of_two_addresses_that_share_a_health_check() -> 
     assert sim.dns(WWW) == (B,)
     assert not sim.command("drain", B, insist=True).ok
     assert sim.command("clear", A).ok
-    assert sim.command("drain", SHARED, insist=True).ok is False
+    assert sim.command("drain", SHARED_URL, insist=True).ok is False
     sim.wait(5)
     assert sim.dns(WWW) == (A, B)
 
@@ -76,13 +78,13 @@ def test_rejected_change_stays_listed_and_is_marked_as_dropped() -> None:
     sim.publish(WWW, "198.51.100.1")
     sim.start().vote_all("up")
     sim.wait(5)
-    (held_id,) = sim.held()
+    (held_id,) = sim.held_ids()
     assert [change.dropped for change in sim.status.changes] == [False]
     assert sim.command("drop", held_id).ok
     assert [change.dropped for change in sim.status.changes] == [True]
 
 
-@pytest.mark.parametrize("url", [f"tcp://{A}:80", f"{SHARED}?a=b"])
+@pytest.mark.parametrize("url", [f"tcp://{A}:80", f"{SHARED_URL}?a=b"])
 @pytest.mark.parametrize("leaves", ["endpoint", "load balancer"])
 def test_override_of_an_endpoint_removed_from_the_config_can_be_cleared(
     url: str, leaves: str
@@ -175,13 +177,15 @@ def test_sync_reads_only_the_named_zones_and_rejects_unknown_names() -> None:
         True,
         f"requested a sync of {WWW}",
     )
-    assert [read.zone for read in sim.reads_held] == ["example.org"]
+    assert [read.zone for read in sim.pending_reads] == ["example.org"]
     assert sim.command("sync").ok
-    assert sorted(read.zone for read in sim.reads_held) == ["example.net", "example.org"]
+    assert sorted(read.zone for read in sim.pending_reads) == ["example.net", "example.org"]
 
 
 def test_drain_reports_that_it_removes_the_expiry_of_an_earlier_drain() -> None:
-    sim = ControllerSim(settings(balancer(WWW, endpoint(SHARED, A), endpoint(SHARED, B)))).start()
+    sim = ControllerSim(
+        settings(balancer(WWW, endpoint(SHARED_URL, A), endpoint(SHARED_URL, B)))
+    ).start()
     sim.vote_all("up")
     sim.wait(5)
     assert "replaces" not in sim.command("drain", A, expires_wall=4e9).sentence
@@ -190,7 +194,7 @@ def test_drain_reports_that_it_removes_the_expiry_of_an_earlier_drain() -> None:
 
 
 def test_second_pause_reports_the_pause_that_it_replaces() -> None:
-    sim = ControllerSim(settings(balancer(WWW, endpoint(SHARED, A)))).start()
+    sim = ControllerSim(settings(balancer(WWW, endpoint(SHARED_URL, A)))).start()
     assert sim.command("pause", reason="audit").sentence == "DNS updates paused"
     assert sim.command("pause", reason="move").sentence == (
         'DNS updates were already paused by kim (reason "audit"); replaced that pause'
@@ -198,5 +202,5 @@ def test_second_pause_reports_the_pause_that_it_replaces() -> None:
 
 
 def test_command_with_a_partial_name_suggests_the_full_name() -> None:
-    sim = ControllerSim(settings(balancer(WWW, endpoint(SHARED, A)))).start()
+    sim = ControllerSim(settings(balancer(WWW, endpoint(SHARED_URL, A)))).start()
     assert sim.command("learn", "www").sentence.endswith(f"full name; did you mean {WWW}?")

@@ -32,7 +32,7 @@ from tests.decide.state.discovery_setup import (
 )
 
 
-def publishing(*addresses: str, **policy: object) -> ControllerSim:
+def published_sim(*addresses: str, **policy: object) -> ControllerSim:
     sim = ControllerSim(settings(discovering_balancer(**policy))).start()
     discover(sim, *addresses)
     sim.vote_all("up")
@@ -42,7 +42,7 @@ def publishing(*addresses: str, **policy: object) -> ControllerSim:
 
 
 def test_old_addresses_stay_published_until_discovered_ones_pass_their_checks() -> None:
-    sim = publishing(A, B)
+    sim = published_sim(A, B)
     discover(sim, A, C)
     assert sim.status.monitors.monitors[1] == Monitor("tcp", C, 80)
     sim.wait(5)
@@ -74,7 +74,7 @@ def test_dns_is_unchanged_until_an_endpoint_is_discovered() -> None:
     sim.start()
     sim.wait(100)
     assert sim.dns(WWW) == (A,)
-    assert not sim.applied
+    assert not sim.applied_plans
     assert f"discovered yet from {SOURCE}" in sim.status.loadbalancers[WWW].sentence
     assert "all-down" not in sim.kinds()
     view = sim.status.loadbalancers[WWW]
@@ -83,8 +83,8 @@ def test_dns_is_unchanged_until_an_endpoint_is_discovered() -> None:
 
 def test_unstored_discovery_result_is_unused_and_failover_continues() -> None:
     """Rule 3.11 of `safety.md`."""
-    sim = publishing(A, B)
-    sim.fail_commit.append("a member of an older release does not know this")
+    sim = published_sim(A, B)
+    sim.commit_errors.append("a member of an older release does not know this")
     discover(sim, A, B, C)
     assert len(sim.status.monitors) == 2
     assert "state-store" not in sim.kinds()
@@ -96,7 +96,7 @@ def test_unstored_discovery_result_is_unused_and_failover_continues() -> None:
 
 
 def test_new_leader_continues_with_the_stored_discovered_endpoints() -> None:
-    old_sim = publishing(A, B)
+    old_sim = published_sim(A, B)
     sim = ControllerSim(
         old_sim.settings, records=old_sim.records, state=old_sim.state, now=old_sim.now
     )
@@ -108,7 +108,7 @@ def test_new_leader_continues_with_the_stored_discovered_endpoints() -> None:
     sim.vote_all("up")
     sim.wait(5)
     assert sim.dns(WWW) == (A, B)
-    assert not sim.applied
+    assert not sim.applied_plans
 
 
 def test_switch_from_static_addresses_to_discovery_never_publishes_the_standby() -> None:
@@ -116,7 +116,7 @@ def test_switch_from_static_addresses_to_discovery_never_publishes_the_standby()
     sim = ControllerSim(settings(balancer(WWW, A, B, standby))).start()
     sim.vote_all("up")
     sim.wait(5)
-    plan_count = len(sim.applied)
+    plan_count = len(sim.applied_plans)
     named = discovering_balancer()
     sim.feed(SettingsChanged(settings(replace(named, endpoints=(standby,)))))
     sim.vote_all("up")
@@ -125,11 +125,11 @@ def test_switch_from_static_addresses_to_discovery_never_publishes_the_standby()
     discover(sim, A, B)
     sim.vote_all("up")
     sim.wait(5)
-    assert (sim.dns(WWW), len(sim.applied)) == ((A, B), plan_count)
+    assert (sim.dns(WWW), len(sim.applied_plans)) == ((A, B), plan_count)
 
 
 def test_rediscovered_endpoint_keeps_its_health_state_and_age() -> None:
-    sim = publishing(A, B)
+    sim = published_sim(A, B)
     sim.wait(50)
     sim.log.clear()
     discover(sim, A, B, C)
@@ -139,7 +139,7 @@ def test_rediscovered_endpoint_keeps_its_health_state_and_age() -> None:
 
 
 def test_a_follower_uses_what_the_leader_stores() -> None:
-    leader = publishing(A)
+    leader = published_sim(A)
     follower = ControllerSim(leader.settings).start(lease=False)
     assert not follower.status.monitors.monitors
     follower.feed(StateLoaded(leader.state, 0.0))
@@ -148,11 +148,11 @@ def test_a_follower_uses_what_the_leader_stores() -> None:
 
 def test_short_discovery_result_withdraws_at_most_half_at_once() -> None:
     """Rule 4.4 of `safety.md`."""
-    sim = publishing(*(f"192.0.2.{i}" for i in range(1, 9)))
+    sim = published_sim(*(f"192.0.2.{i}" for i in range(1, 9)))
     discover(sim, A)
     sim.wait(100)
     assert len(sim.dns(WWW)) == 4
-    (held_id,) = sim.held()
+    (held_id,) = sim.held_ids()
     assert sim.command("approve", held_id).ok
     assert sim.dns(WWW) == (A,)
     discover(sim, A, B, C)
@@ -166,7 +166,7 @@ def test_short_discovery_result_withdraws_at_most_half_at_once() -> None:
 def test_a_list_that_shrinks_is_held_like_a_mass_failure() -> None:
     """Rule 4.4 of `safety.md`."""
     addresses = tuple(f"192.0.2.{i}" for i in range(10, 30))
-    sim = publishing(*addresses)
+    sim = published_sim(*addresses)
     discover(sim, addresses[0])
     sim.wait(100)
     assert len(sim.dns(WWW)) == 10
@@ -184,15 +184,15 @@ def test_replacing_the_only_ipv6_address_is_not_a_list_that_shrinks() -> None:
     discover(sim, A, B, C)
     sim.vote_all({C: "up"})
     sim.wait(5)
-    assert (sim.dns(WWW), sim.dns(WWW, "AAAA"), sim.held()) == ((C,), (), [])
+    assert (sim.dns(WWW), sim.dns(WWW, "AAAA"), sim.held_ids()) == ((C,), (), [])
 
 
 def test_address_that_another_tool_added_is_not_a_list_that_shrinks() -> None:
     """Rule 4.4 of `safety.md`."""
-    sim = publishing(A, B)
+    sim = published_sim(A, B)
     sim.publish(WWW, A, B, *(f"203.0.113.{number}" for number in range(4)))
     assert sim.command("sync").ok
-    assert (sim.dns(WWW), sim.held()) == ((A, B), [])
+    assert (sim.dns(WWW), sim.held_ids()) == ((A, B), [])
 
 
 def test_discovery_result_is_not_held_as_a_configuration_change() -> None:
@@ -216,7 +216,7 @@ def test_discovery_result_is_not_held_as_a_configuration_change() -> None:
 
 
 def test_discovery_source_removed_from_the_config_is_forgotten() -> None:
-    sim = publishing(A, B)
+    sim = published_sim(A, B)
     sim.feed(SettingsChanged(settings(discovering_balancer(C, place="other.example"))))
     assert not sim.state.checkpoint.found
     discover(sim, D)
@@ -231,7 +231,7 @@ def test_static_endpoint_takes_precedence_over_its_discovered_duplicate() -> Non
 
 def test_rediscovered_failed_endpoint_still_needs_failback_approval() -> None:
     """Rule 4.12 of `safety.md`."""
-    sim = publishing(A, B, failback="manual")
+    sim = published_sim(A, B, failback="manual")
     sim.vote_all({A: "down"})
     sim.wait(5)
     assert sim.dns(WWW) == (B,)
@@ -241,14 +241,14 @@ def test_rediscovered_failed_endpoint_still_needs_failback_approval() -> None:
     sim.vote_all("up")
     sim.wait(10)
     assert sim.dns(WWW) == (B,)
-    (held_id,) = sim.held()
+    (held_id,) = sim.held_ids()
     assert sim.command("approve", held_id).ok
     assert sim.dns(WWW) == (A, B)
 
 
 def test_failback_holds_are_forgotten_when_the_last_source_is_removed() -> None:
     """Rule 4.12 of `safety.md`."""
-    sim = publishing(A, B, failback="manual")
+    sim = published_sim(A, B, failback="manual")
     sim.vote_all({A: "down"})
     sim.wait(5)
     discover(sim, B)

@@ -16,14 +16,14 @@ from dnslb.decide.events_and_actions import (
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Command, CommandKind
 from dnslb.model.state.decision_settings import Settings
-from tests.decide.changes.released_name_setup import OLD, sim_with_released_name
+from tests.decide.changes.released_name_setup import OLD_NAME, sim_with_released_name
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
 WWW, API = "www.example.org", "api.example.org"
-A, B, C, D = ALL = ("192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4")
-FOREIGN = "198.51.100.9"
+A, B, C, D = ALL_IPS = ("192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4")
+FOREIGN_IP = "198.51.100.9"
 Votes = dict[str, str]
-UP = dict.fromkeys(ALL, "up")
+ALL_UP = dict.fromkeys(ALL_IPS, "up")
 
 
 def run(sim: ControllerSim, votes: Votes) -> ControllerSim:
@@ -32,35 +32,35 @@ def run(sim: ControllerSim, votes: Votes) -> ControllerSim:
     return sim
 
 
-def first_contact() -> tuple[ControllerSim, Votes]:
-    sim = ControllerSim(settings(balancer(WWW, *ALL)))
-    sim.publish(WWW, FOREIGN)
-    return run(sim.start(), UP), UP
+def held_adoption() -> tuple[ControllerSim, Votes]:
+    sim = ControllerSim(settings(balancer(WWW, *ALL_IPS)))
+    sim.publish(WWW, FOREIGN_IP)
+    return run(sim.start(), ALL_UP), ALL_UP
 
 
-def drift() -> tuple[ControllerSim, Votes]:
-    sim = run(ControllerSim(settings(balancer(WWW, *ALL), drift="hold")).start(), UP)
-    sim.publish(WWW, FOREIGN)
+def held_drift() -> tuple[ControllerSim, Votes]:
+    sim = run(ControllerSim(settings(balancer(WWW, *ALL_IPS), drift="hold")).start(), ALL_UP)
+    sim.publish(WWW, FOREIGN_IP)
     assert sim.command("sync").ok
-    return sim, UP
+    return sim, ALL_UP
 
 
-def withdrawal() -> tuple[ControllerSim, Votes]:
-    sim = run(ControllerSim(settings(balancer(WWW, *ALL, max_withdraw=0.25))).start(), UP)
-    votes = UP | dict.fromkeys((A, B, C), "down")
+def held_withdrawal() -> tuple[ControllerSim, Votes]:
+    sim = run(ControllerSim(settings(balancer(WWW, *ALL_IPS, max_withdraw=0.25))).start(), ALL_UP)
+    votes = ALL_UP | dict.fromkeys((A, B, C), "down")
     run(sim, votes)
     assert sim.command("force-down", sim.dns(WWW)[0]).ok
     return sim, votes
 
 
-def failback() -> tuple[ControllerSim, Votes]:
-    sim = run(ControllerSim(settings(balancer(WWW, *ALL, failback="manual"))).start(), UP)
-    return run(run(sim, UP | {A: "down"}), UP), UP
+def held_failback() -> tuple[ControllerSim, Votes]:
+    sim = run(ControllerSim(settings(balancer(WWW, *ALL_IPS, failback="manual"))).start(), ALL_UP)
+    return run(run(sim, ALL_UP | {A: "down"}), ALL_UP), ALL_UP
 
 
-def rejected(held: Callable[[], tuple[ControllerSim, Votes]]) -> tuple[ControllerSim, Votes]:
+def reject_change(held: Callable[[], tuple[ControllerSim, Votes]]) -> tuple[ControllerSim, Votes]:
     sim, votes = held()
-    (id_,) = sim.held()
+    (id_,) = sim.held_ids()
     assert sim.command("drop", id_).ok
     return sim, votes
 
@@ -74,34 +74,36 @@ def successor(sim: ControllerSim, configured: Settings | None = None) -> Control
     return new_sim.start(lease=False)
 
 
-def lead(sim: ControllerSim) -> ControllerSim:
+def gain_lease(sim: ControllerSim) -> ControllerSim:
     sim.feed(LeaseChanged(sim.lease(term=sim.token.term + 1, nonce="n2")))
     return sim
 
 
 def restart(sim: ControllerSim, votes: Votes) -> ControllerSim:
     """Zones are read before any agent reports, and the endpoints become known one by one."""
-    new_sim = lead(successor(sim))
+    new_sim = gain_lease(successor(sim))
     new_sim.wait(2)
-    for address in ALL:
+    for address in ALL_IPS:
         run(new_sim, {address: votes[address]})
     return new_sim
 
 
 def fail_over(sim: ControllerSim, votes: Votes) -> ControllerSim:
-    return run(lead(run(successor(sim), votes)), votes)
+    return run(gain_lease(run(successor(sim), votes)), votes)
 
 
 def regain_lease(sim: ControllerSim, votes: Votes) -> ControllerSim:
     sim.feed(LeaseChanged(None))
     sim.feed(StateLoaded(sim.state, 0.0))
     sim.log.clear()
-    return run(lead(sim), votes)
+    return run(gain_lease(sim), votes)
 
 
-each_kind = pytest.mark.parametrize("held", [first_contact, drift, withdrawal, failback])
+each_kind = pytest.mark.parametrize(
+    "held", [held_adoption, held_drift, held_withdrawal, held_failback]
+)
 each_change = pytest.mark.parametrize("change", [restart, fail_over, regain_lease])
-Held = Callable[[], tuple[ControllerSim, Votes]]
+HeldChangeSetup = Callable[[], tuple[ControllerSim, Votes]]
 Change = Callable[[ControllerSim, Votes], ControllerSim]
 
 
@@ -109,9 +111,9 @@ Change = Callable[[ControllerSim, Votes], ControllerSim]
 @each_change
 @pytest.mark.parametrize("stored_by", ["this release", "0.3.0"])
 def test_rejection_survives_restart_and_leader_change(
-    held: Held, change: Change, stored_by: str
+    held: HeldChangeSetup, change: Change, stored_by: str
 ) -> None:
-    sim, votes = rejected(held)
+    sim, votes = reject_change(held)
     if stored_by == "0.3.0":
         operator = sim.state.operator
         dropped = {i: replace(one, lb="", kind="") for i, one in operator.dropped.items()}
@@ -125,67 +127,67 @@ def test_rejection_survives_restart_and_leader_change(
 
 
 def test_rejection_survives_a_restart_while_all_endpoints_are_down() -> None:
-    sim, _ = rejected(first_contact)
-    sim = run(restart(sim, dict.fromkeys(ALL, "down")), UP)
+    sim, _ = reject_change(held_adoption)
+    sim = run(restart(sim, dict.fromkeys(ALL_IPS, "down")), ALL_UP)
     assert sim.kinds() == ["dropped"]
 
 
 @each_change
 def test_rejection_lapses_if_the_record_was_fixed_meanwhile(change: Change) -> None:
-    sim, votes = rejected(first_contact)
-    sim.publish(WWW, *ALL)
+    sim, votes = reject_change(held_adoption)
+    sim.publish(WWW, *ALL_IPS)
     assert not change(sim, votes).state.operator.dropped
 
 
 def test_rejection_lapses_although_another_load_balancer_has_no_health_state() -> None:
-    sim, votes = rejected(first_contact)
-    sim.publish(WWW, *ALL)
-    sim.settings = settings(balancer(WWW, *ALL), balancer(API, "192.0.2.77"))
+    sim, votes = reject_change(held_adoption)
+    sim.publish(WWW, *ALL_IPS)
+    sim.settings = settings(balancer(WWW, *ALL_IPS), balancer(API, "192.0.2.77"))
     assert not restart(sim, votes).state.operator.dropped
 
 
 def test_rejected_configuration_stays_rejected_while_another_member_leads() -> None:
     usual = settings(balancer(WWW, A, B), digest="usual")
     other = settings(balancer(WWW, A, B, C), digest="other")
-    sim = run(lead(successor(run(ControllerSim(usual).start(), UP), other)), UP)
-    assert sim.command("drop", *sim.held()).ok
-    sim = run(lead(successor(sim, usual)), UP)
-    sim = run(lead(successor(sim, other)), UP)
+    sim = run(gain_lease(successor(run(ControllerSim(usual).start(), ALL_UP), other)), ALL_UP)
+    assert sim.command("drop", *sim.held_ids()).ok
+    sim = run(gain_lease(successor(sim, usual)), ALL_UP)
+    sim = run(gain_lease(successor(sim, other)), ALL_UP)
     assert ("dropped" in sim.kinds(), "held-configuration" in sim.kinds()) == (True, False)
 
 
 @each_kind
 @each_change
 def test_approval_given_during_a_pause_survives_restart_and_leader_change(
-    held: Held, change: Change
+    held: HeldChangeSetup, change: Change
 ) -> None:
     sim, votes = held()
     old_addresses = sim.dns(WWW)
     assert sim.command("pause").ok
-    assert sim.command("approve", *sim.held()).ok
+    assert sim.command("approve", *sim.held_ids()).ok
     sim = change(sim, votes)
     assert sim.dns(WWW) == old_addresses
     assert sim.command("resume").ok
-    assert sim.dns(WWW) == tuple(a for a in ALL if votes[a] == "up")
+    assert sim.dns(WWW) == tuple(a for a in ALL_IPS if votes[a] == "up")
 
 
 def test_release_is_stored_before_it_is_acknowledged() -> None:
     sim = sim_with_released_name()
     sim.hold_commits = True
-    sim.feed(CommandReceived(99, Command("release", (OLD,), "kim")))
-    assert 99 not in sim.answers
+    sim.feed(CommandReceived(99, Command("release", (OLD_NAME,), "kim")))
+    assert 99 not in sim.responses
     sim.finish_commits()
-    assert sim.answers[99].ok
-    assert RRsetKey(OLD, "A") not in sim.state.checkpoint.owned
+    assert sim.responses[99].ok
+    assert RRsetKey(OLD_NAME, "A") not in sim.state.checkpoint.owned
     assert not sim.status.released
 
 
 def test_release_that_cannot_be_stored_has_no_effect() -> None:
     sim = sim_with_released_name()
-    sim.fail_commit.append("the disk is full")
-    assert not sim.command("release", OLD).ok
+    sim.commit_errors.append("the disk is full")
+    assert not sim.command("release", OLD_NAME).ok
     sim.wait(60)
-    assert sim.status.released == (OLD,)
+    assert sim.status.released == (OLD_NAME,)
 
 
 def test_deletion_survives_a_change_to_a_leader_with_another_key() -> None:
@@ -194,24 +196,24 @@ def test_deletion_survives_a_change_to_a_leader_with_another_key() -> None:
 
     old_name = "old.example.net"
     sim = ControllerSim(configured("one", WWW, old_name), ("example.org", "example.net"))
-    run(sim.start(), UP).feed(SettingsChanged(configured("one", WWW)))
+    run(sim.start(), ALL_UP).feed(SettingsChanged(configured("one", WWW)))
     assert sim.command("pause").ok
     assert sim.command("release", old_name, delete=True).ok
-    sim = run(successor(sim, configured("two", WWW)), UP)
+    sim = run(successor(sim, configured("two", WWW)), ALL_UP)
     sim.hold_reads = True
-    lead(sim).reads_held.sort(key=lambda read: read.zone != "example.org")
+    gain_lease(sim).pending_reads.sort(key=lambda read: read.zone != "example.org")
     sim.finish_read()
     assert old_name in sim.state.operator.deletions
 
 
 def test_expiry_does_not_remove_a_drain_that_is_being_renewed() -> None:
-    sim, _ = rejected(first_contact)
+    sim, _ = reject_change(held_adoption)
     assert sim.command("drain", A, expires_wall=sim.now.wall + 10).ok
     sim.hold_commits = True
     sim.feed(CommandReceived(99, Command("drain", (A,), "kim", "longer")))
     sim.wait(11)
     sim.finish_commits()
-    assert sim.answers[99].ok
+    assert sim.responses[99].ok
     assert [one.reason for one in sim.state.operator.overrides.values()] == ["longer"]
 
 
@@ -222,13 +224,13 @@ def test_expiry_does_not_remove_a_drain_that_is_being_renewed() -> None:
 def test_command_that_is_not_stored_is_not_logged_as_done(
     kind: CommandKind, uncertain: bool
 ) -> None:
-    sim, _ = first_contact()
+    sim, _ = held_adoption()
     assert sim.command("force-up", A).ok
     assert sim.command("pause", WWW).ok
-    by_kind = {"pause": WWW, "resume": WWW, "approve": sim.held()[0], "drop": sim.held()[0]}
+    by_kind = {"pause": WWW, "resume": WWW, "approve": sim.held_ids()[0], "drop": sim.held_ids()[0]}
     subject = by_kind.get(kind, A)
     sim.log.clear()
-    sim.fail_commit.append("the disk is full")
+    sim.commit_errors.append("the disk is full")
     sim.uncertain = uncertain
     response = sim.command(kind, subject)
     assert not response.ok
@@ -241,10 +243,10 @@ def test_command_that_is_not_stored_is_not_logged_as_done(
 
 
 def test_store_alert_clears_by_itself_after_a_refused_command() -> None:
-    sim = run(ControllerSim(settings(balancer(WWW, *ALL))).start(), UP)
-    sim.fail_commit.extend(["the disk is full"] * 3)
+    sim = run(ControllerSim(settings(balancer(WWW, *ALL_IPS))).start(), ALL_UP)
+    sim.commit_errors.extend(["the disk is full"] * 3)
     assert not sim.command("drain", A).ok
     sim.wait(2)
     assert sim.kinds() == ["state-store"]
     sim.wait(60)
-    assert (sim.kinds(), sim.dns(WWW)) == ([], ALL)
+    assert (sim.kinds(), sim.dns(WWW)) == ([], ALL_IPS)

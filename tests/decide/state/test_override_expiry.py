@@ -25,7 +25,7 @@ def set_clock(sim: ControllerSim, seconds: float) -> None:
     sim.now = sim.now._replace(wall=sim.now.wall + seconds)
 
 
-def booted(old_sim: ControllerSim, *, after_s: float, ahead_s: float = 0.0) -> ControllerSim:
+def reboot(old_sim: ControllerSim, *, after_s: float, ahead_s: float = 0.0) -> ControllerSim:
     """Restart after ``after_s`` seconds of downtime, with a clock that is wrong by ``ahead_s``."""
     now = old_sim.now._replace(wall=old_sim.now.wall + after_s + ahead_s)
     sim = ControllerSim(
@@ -42,7 +42,7 @@ def test_override_does_not_expire_early_if_the_clock_is_ahead_after_boot(
     """Rule 5.6 of `safety.md`."""
     old_sim = start_sim()
     assert old_sim.command("drain", A, expires_wall=old_sim.now.wall + HOUR_S).ok
-    sim = booted(old_sim, after_s=60, ahead_s=ahead_s)
+    sim = reboot(old_sim, after_s=60, ahead_s=ahead_s)
     sim.wait(30)
     set_clock(sim, -ahead_s)
     sim.wait(HOUR_S - 200)
@@ -54,7 +54,7 @@ def test_override_does_not_expire_early_if_the_clock_is_ahead_after_boot(
 def test_pause_does_not_expire_early_if_the_clock_is_ahead_after_boot() -> None:
     old_sim = start_sim()
     assert old_sim.command("pause", expires_wall=old_sim.now.wall + HOUR_S).ok
-    sim = booted(old_sim, after_s=60, ahead_s=2 * HOUR_S)
+    sim = reboot(old_sim, after_s=60, ahead_s=2 * HOUR_S)
     sim.wait(30)
     set_clock(sim, -2 * HOUR_S)
     sim.vote_all({A: "down"})
@@ -67,7 +67,7 @@ def test_pause_does_not_expire_early_if_the_clock_is_ahead_after_boot() -> None:
 def test_override_that_expired_during_downtime_is_lifted_a_minute_after_startup() -> None:
     old_sim = start_sim()
     assert old_sim.command("drain", A, expires_wall=old_sim.now.wall + HOUR_S).ok
-    sim = booted(old_sim, after_s=2 * HOUR_S)
+    sim = reboot(old_sim, after_s=2 * HOUR_S)
     sim.wait(50)
     assert sim.dns(WWW) == (B,)
     sim.wait(11)
@@ -78,7 +78,7 @@ def test_override_stays_active_until_a_clock_that_is_behind_is_corrected() -> No
     """Without a battery, a boot starts in 1970. What expired meanwhile is lifted a minute later."""
     old_sim = start_sim()
     assert old_sim.command("drain", A, expires_wall=old_sim.now.wall + HOUR_S).ok
-    sim = booted(old_sim, after_s=2 * HOUR_S, ahead_s=-50 * YEAR_S)
+    sim = reboot(old_sim, after_s=2 * HOUR_S, ahead_s=-50 * YEAR_S)
     sim.wait(600)
     assert sim.dns(WWW) == (B,)
     set_clock(sim, 50 * YEAR_S)
@@ -90,7 +90,7 @@ def test_override_stays_active_until_a_clock_that_is_behind_is_corrected() -> No
 
 def test_override_created_while_the_clock_was_behind_keeps_its_duration() -> None:
     old_sim = start_sim()
-    sim = booted(old_sim, after_s=60, ahead_s=-8 * HOUR_S)
+    sim = reboot(old_sim, after_s=60, ahead_s=-8 * HOUR_S)
     sim.wait(10)
     assert sim.command("drain", A, expires_wall=sim.now.wall + HOUR_S).ok
     sim.wait(60)
@@ -138,7 +138,7 @@ def test_an_approval_given_while_the_clock_was_ahead_does_not_count_hours_later(
     sim = start_sim(A, B, C, D)
     sim.vote_all({A: "down", B: "down", C: "down"})
     sim.wait(1)
-    [held_id] = sim.held()
+    [held_id] = sim.held_ids()
     assert sim.command("pause").ok
     set_clock(sim, 2 * HOUR_S)
     assert sim.command("approve", held_id).ok
@@ -147,4 +147,4 @@ def test_an_approval_given_while_the_clock_was_ahead_does_not_count_hours_later(
     assert sim.command("resume").ok
     sim.wait(5)
     assert len(sim.dns(WWW)) == 2
-    assert sim.held() == [held_id]
+    assert sim.held_ids() == [held_id]

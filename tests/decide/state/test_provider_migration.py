@@ -7,281 +7,287 @@ from dataclasses import replace
 import pytest
 
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged
-from dnslb.model.balancers.provider_suffix_rules import PLACE_OF_ALL
+from dnslb.model.balancers.provider_suffix_rules import ALL_ZONES_KEY
 from dnslb.model.dns.records import Capabilities, Failure, RRsetKey
 from dnslb.model.election.lease import UNOWNED_EPOCH, FencingToken
 from dnslb.model.state.stored_state import StoredState
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
-NAME, OTHER, GONE = "www.example.org", "www.example.net", "old.example.org"
-THREE = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
-FOREIGN = "198.51.100.9"
+NAME, OTHER_NAME, REMOVED_NAME = "www.example.org", "www.example.net", "old.example.org"
+THREE_IPS = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
+FOREIGN_IP = "198.51.100.9"
 ZONES = ("example.org", "example.net")
-MARKED = Capabilities(fenced=True, marked=True, shared=True)
-SHARED = Capabilities(shared=True)
+WITH_MARKER = Capabilities(fenced=True, marked=True, shared=True)
+WITHOUT_MARKER = Capabilities(shared=True)
 OUR_TOKEN = FencingToken("owner", 1, 0, "another run")
 
 
 def sim_at(place: str, state: StoredState, *names: str, **options: object) -> ControllerSim:
-    balancers = [balancer(name, *THREE) for name in names or (NAME,)]
+    balancers = [balancer(name, *THREE_IPS) for name in names or (NAME,)]
     config = settings(*balancers, place=place, owner_id="owner", **options)
     return ControllerSim(config, zones=ZONES, state=state)
 
 
-def left_at(place: str, *names: str, capabilities: Capabilities = MARKED) -> StoredState:
+def state_published_at(
+    place: str, *names: str, capabilities: Capabilities = WITH_MARKER
+) -> StoredState:
     """Return the stored state of an instance that had published everything there."""
     sim = sim_at(place, StoredState(), *names, capabilities=capabilities).start()
     run(sim)
-    assert sim.dns(NAME) == THREE
+    assert sim.dns(NAME) == THREE_IPS
     return sim.state
 
 
 def run(sim: ControllerSim, *down: str) -> ControllerSim:
-    sim.vote_all({address: "down" if address in down else "up" for address in THREE})
+    sim.vote_all({address: "down" if address in down else "up" for address in THREE_IPS})
     sim.wait(5)
     return sim
 
 
 def test_records_stay_owned_if_the_provider_location_is_unchanged() -> None:
-    sim = sim_at("a", left_at("a"), capabilities=MARKED)
-    sim.publish(NAME, FOREIGN)
+    sim = sim_at("a", state_published_at("a"), capabilities=WITH_MARKER)
+    sim.publish(NAME, FOREIGN_IP)
     run(sim.start())
-    assert sim.dns(NAME) == THREE
+    assert sim.dns(NAME) == THREE_IPS
 
 
-@pytest.mark.parametrize("capabilities", [Capabilities(), SHARED, MARKED])
+@pytest.mark.parametrize("capabilities", [Capabilities(), WITHOUT_MARKER, WITH_MARKER])
 def test_records_at_a_new_provider_location_are_unmanaged(capabilities: Capabilities) -> None:
-    sim = sim_at("b", left_at("a"), capabilities=capabilities)
-    sim.publish(NAME, FOREIGN)
+    sim = sim_at("b", state_published_at("a"), capabilities=capabilities)
+    sim.publish(NAME, FOREIGN_IP)
     run(sim.start())
-    assert sim.dns(NAME) == (FOREIGN,)
-    assert len(sim.held()) == 1
-    assert sim.command("approve", *sim.held()).ok
-    assert sim.dns(NAME) == THREE
+    assert sim.dns(NAME) == (FOREIGN_IP,)
+    assert len(sim.held_ids()) == 1
+    assert sim.command("approve", *sim.held_ids()).ok
+    assert sim.dns(NAME) == THREE_IPS
     new_sim = sim_at("b", sim.state, capabilities=capabilities)
-    new_sim.publish(NAME, FOREIGN)
+    new_sim.publish(NAME, FOREIGN_IP)
     run(new_sim.start())
-    assert new_sim.dns(NAME) == THREE
+    assert new_sim.dns(NAME) == THREE_IPS
 
 
 @pytest.mark.parametrize(
     ("marker", "expected"),
     [
-        (OUR_TOKEN, THREE[1:]),
-        (OUR_TOKEN._replace(epoch=UNOWNED_EPOCH), THREE),
-        (None, THREE),
+        (OUR_TOKEN, THREE_IPS[1:]),
+        (OUR_TOKEN._replace(epoch=UNOWNED_EPOCH), THREE_IPS),
+        (None, THREE_IPS),
     ],
 )
 def test_records_stay_owned_at_a_new_server_that_has_our_ownership_marker(
     marker: FencingToken | None, expected: tuple[str, ...]
 ) -> None:
     """A standby primary, at a moment when an address has to go."""
-    sim = sim_at("b", left_at("a"), capabilities=MARKED)
-    sim.publish(NAME, *THREE)
+    sim = sim_at("b", state_published_at("a"), capabilities=WITH_MARKER)
+    sim.publish(NAME, *THREE_IPS)
     if marker is not None:
         sim.markers["example.org"] = marker
-    run(sim.start(), THREE[0])
+    run(sim.start(), THREE_IPS[0])
     assert sim.dns(NAME) == expected
-    assert len(sim.held()) == (expected == THREE)
+    assert len(sim.held_ids()) == (expected == THREE_IPS)
 
 
 def test_ownership_after_relocation_is_decided_per_zone() -> None:
-    sim = sim_at("b", left_at("a", NAME, OTHER), NAME, OTHER, capabilities=MARKED)
+    sim = sim_at(
+        "b", state_published_at("a", NAME, OTHER_NAME), NAME, OTHER_NAME, capabilities=WITH_MARKER
+    )
     sim.markers["example.net"] = OUR_TOKEN
-    sim.publish(NAME, FOREIGN)
-    sim.publish(OTHER, FOREIGN)
+    sim.publish(NAME, FOREIGN_IP)
+    sim.publish(OTHER_NAME, FOREIGN_IP)
     run(sim.start())
-    assert (sim.dns(NAME), sim.dns(OTHER)) == ((FOREIGN,), THREE)
-    assert sim.state.checkpoint.places == {PLACE_OF_ALL: "b"}
+    assert (sim.dns(NAME), sim.dns(OTHER_NAME)) == ((FOREIGN_IP,), THREE_IPS)
+    assert sim.state.checkpoint.places == {ALL_ZONES_KEY: "b"}
 
 
 def test_relocation_result_is_stored_before_the_ownership_marker_is_written() -> None:
     """A crash between the two must not turn unmanaged records into ours."""
-    sim = sim_at("b", left_at("a"), capabilities=MARKED)
-    sim.publish(NAME, FOREIGN)
+    sim = sim_at("b", state_published_at("a"), capabilities=WITH_MARKER)
+    sim.publish(NAME, FOREIGN_IP)
     sim.hold_commits = True
     run(sim.start())
-    assert (sim.markers, sim.dns(NAME)) == ({}, (FOREIGN,))
+    assert (sim.markers, sim.dns(NAME)) == ({}, (FOREIGN_IP,))
     sim.finish_commits()
     run(sim)
     assert sim.markers["example.org"] == sim.token
-    new_sim = sim_at("b", sim.state, capabilities=MARKED)
+    new_sim = sim_at("b", sim.state, capabilities=WITH_MARKER)
     new_sim.markers.update(sim.markers)
-    new_sim.publish(NAME, FOREIGN)
+    new_sim.publish(NAME, FOREIGN_IP)
     run(new_sim.start())
-    assert new_sim.dns(NAME) == (FOREIGN,)
+    assert new_sim.dns(NAME) == (FOREIGN_IP,)
 
 
 def test_state_of_an_older_release_is_bound_to_the_first_provider_location() -> None:
-    state = left_at("a")
+    state = state_published_at("a")
     state = replace(state, checkpoint=replace(state.checkpoint, places={}))
-    upgraded = sim_at("a", state, capabilities=MARKED)
-    upgraded.publish(NAME, *THREE[:1])
+    upgraded = sim_at("a", state, capabilities=WITH_MARKER)
+    upgraded.publish(NAME, *THREE_IPS[:1])
     run(upgraded.start())
-    assert upgraded.dns(NAME) == THREE
-    moved = sim_at("b", upgraded.state, capabilities=MARKED)
-    moved.publish(NAME, FOREIGN)
+    assert upgraded.dns(NAME) == THREE_IPS
+    moved = sim_at("b", upgraded.state, capabilities=WITH_MARKER)
+    moved.publish(NAME, FOREIGN_IP)
     run(moved.start())
-    assert moved.dns(NAME) == (FOREIGN,)
+    assert moved.dns(NAME) == (FOREIGN_IP,)
 
 
 def test_provider_location_is_stored_even_if_dns_needs_no_write() -> None:
-    state = left_at("a")
+    state = state_published_at("a")
     state = replace(state, checkpoint=replace(state.checkpoint, places={}))
-    upgraded = sim_at("a", state, capabilities=MARKED)
-    upgraded.publish(NAME, *THREE)
+    upgraded = sim_at("a", state, capabilities=WITH_MARKER)
+    upgraded.publish(NAME, *THREE_IPS)
     run(upgraded.start())
-    assert upgraded.applied == []
-    assert upgraded.state.checkpoint.places == {PLACE_OF_ALL: "a"}
+    assert upgraded.applied_plans == []
+    assert upgraded.state.checkpoint.places == {ALL_ZONES_KEY: "a"}
 
 
 @pytest.mark.parametrize("has_our_marker", [True, False])
 def test_released_names_stay_owned_only_if_the_relocated_zone_has_our_marker(
     has_our_marker: bool,
 ) -> None:
-    sim = sim_at("b", left_at("a", NAME, GONE), capabilities=MARKED)
+    sim = sim_at("b", state_published_at("a", NAME, REMOVED_NAME), capabilities=WITH_MARKER)
     if has_our_marker:
         sim.markers["example.org"] = OUR_TOKEN
-    sim.publish(GONE, *THREE)
+    sim.publish(REMOVED_NAME, *THREE_IPS)
     run(sim.start())
-    assert sim.status.released == ((GONE,) if has_our_marker else ())
-    assert sim.command("release", GONE, delete=True).ok == has_our_marker
-    assert sim.dns(GONE) == (() if has_our_marker else THREE)
+    assert sim.status.released == ((REMOVED_NAME,) if has_our_marker else ())
+    assert sim.command("release", REMOVED_NAME, delete=True).ok == has_our_marker
+    assert sim.dns(REMOVED_NAME) == (() if has_our_marker else THREE_IPS)
 
 
 def test_relocated_zone_is_not_written_until_its_marker_is_readable() -> None:
-    sim = sim_at("b", left_at("a"), capabilities=MARKED)
+    sim = sim_at("b", state_published_at("a"), capabilities=WITH_MARKER)
     sim.markers["example.org"] = OUR_TOKEN
-    sim.publish(NAME, FOREIGN)
-    sim.fail_marker.extend([Failure("temporary", "the server is away")] * 3)
+    sim.publish(NAME, FOREIGN_IP)
+    sim.marker_failures.extend([Failure("temporary", "the server is away")] * 3)
     run(sim.start(lease=False))
     sim.feed(LeaseChanged(sim.lease()))
-    assert (sim.dns(NAME), sim.markers["example.org"]) == ((FOREIGN,), OUR_TOKEN)
+    assert (sim.dns(NAME), sim.markers["example.org"]) == ((FOREIGN_IP,), OUR_TOKEN)
     assert sim.status.zones["example.org"].error == "the server is away"
     sim.wait(30)
-    assert sim.dns(NAME) == THREE
+    assert sim.dns(NAME) == THREE_IPS
 
 
-@pytest.mark.parametrize("addresses", [THREE, (*THREE[:2], FOREIGN)])
+@pytest.mark.parametrize("addresses", [THREE_IPS, (*THREE_IPS[:2], FOREIGN_IP)])
 def test_shared_directory_at_another_path_is_recognized_by_its_records(
     addresses: tuple[str, ...],
 ) -> None:
     """There is no marker, but the records match, so a failed address is withdrawn."""
-    sim = sim_at("b", left_at("a", capabilities=SHARED), capabilities=SHARED)
+    sim = sim_at(
+        "b", state_published_at("a", capabilities=WITHOUT_MARKER), capabilities=WITHOUT_MARKER
+    )
     sim.publish(NAME, *addresses)
-    run(sim.start(), THREE[0])
-    assert sim.dns(NAME) == (THREE[1:] if addresses == THREE else addresses)
+    run(sim.start(), THREE_IPS[0])
+    assert sim.dns(NAME) == (THREE_IPS[1:] if addresses == THREE_IPS else addresses)
 
 
-@pytest.mark.parametrize("addresses", [THREE, (*THREE[:2], FOREIGN)])
+@pytest.mark.parametrize("addresses", [THREE_IPS, (*THREE_IPS[:2], FOREIGN_IP)])
 def test_without_a_marker_the_unconfirmed_first_write_of_the_last_leader_is_recognized(
     addresses: tuple[str, ...],
 ) -> None:
-    old_sim = sim_at("a", StoredState(), capabilities=SHARED)
-    old_sim.slow = True
+    old_sim = sim_at("a", StoredState(), capabilities=WITHOUT_MARKER)
+    old_sim.hold_writes = True
     run(old_sim.start())
     (owned,) = old_sim.state.checkpoint.owned.values()
-    assert (owned.values, owned.intended) == ((), THREE)
-    sim = sim_at("b", old_sim.state, capabilities=SHARED)
+    assert (owned.values, owned.intended) == ((), THREE_IPS)
+    sim = sim_at("b", old_sim.state, capabilities=WITHOUT_MARKER)
     sim.publish(NAME, *addresses)
-    run(sim.start(), THREE[0])
-    assert sim.dns(NAME) == (THREE[1:] if addresses == THREE else addresses)
+    run(sim.start(), THREE_IPS[0])
+    assert sim.dns(NAME) == (THREE_IPS[1:] if addresses == THREE_IPS else addresses)
 
 
 def test_follower_shows_records_published_by_a_member_with_another_location() -> None:
     """Members of one cluster may have keys and mount paths of their own."""
-    sim = sim_at("b", left_at("a"), capabilities=MARKED)
+    sim = sim_at("b", state_published_at("a"), capabilities=WITH_MARKER)
     run(sim.start(lease=False))
-    assert sim.status.loadbalancers[NAME].published == THREE
+    assert sim.status.loadbalancers[NAME].published == THREE_IPS
     (provider,) = sim.settings.providers
     rotated = replace(provider, place="c")
     sim.feed(SettingsChanged(replace(sim.settings, providers=(rotated,))))
-    assert sim.status.loadbalancers[NAME].published == THREE
+    assert sim.status.loadbalancers[NAME].published == THREE_IPS
 
 
 def test_leader_change_between_different_provider_locations_needs_no_approval() -> None:
-    state, markers = left_at("a", NAME, GONE), {"example.org": OUR_TOKEN}
+    state, markers = state_published_at("a", NAME, REMOVED_NAME), {"example.org": OUR_TOKEN}
     for term, place in enumerate("bab", 1):
-        sim = sim_at(place, state, capabilities=MARKED)
+        sim = sim_at(place, state, capabilities=WITH_MARKER)
         sim.markers.update(markers)
-        sim.publish(NAME, *THREE)
-        sim.publish(GONE, *THREE)
+        sim.publish(NAME, *THREE_IPS)
+        sim.publish(REMOVED_NAME, *THREE_IPS)
         sim.start(lease=False).feed(LeaseChanged(sim.lease(term=term, nonce=f"n{term}")))
-        run(sim, THREE[0])
-        assert (sim.dns(NAME), sim.held()) == (THREE[1:], [])
-        assert sim.status.released == (GONE,)
+        run(sim, THREE_IPS[0])
+        assert (sim.dns(NAME), sim.held_ids()) == (THREE_IPS[1:], [])
+        assert sim.status.released == (REMOVED_NAME,)
         state, markers = sim.state, sim.markers
 
 
 def test_without_a_marker_only_the_manually_edited_name_becomes_unmanaged() -> None:
     """A shared directory that is mounted elsewhere on this member."""
     other_name = "api.example.org"
-    state = left_at("a", NAME, other_name, GONE, capabilities=SHARED)
-    sim = sim_at("b", state, NAME, other_name, capabilities=SHARED)
-    sim.publish(NAME, *THREE)
-    sim.publish(GONE, *THREE)
-    sim.publish(other_name, FOREIGN)
-    run(sim.start(), THREE[0])
-    assert (sim.dns(NAME), sim.dns(other_name)) == (THREE[1:], (FOREIGN,))
-    assert len(sim.held()) == 1
-    assert sim.status.released == (GONE,)
+    state = state_published_at("a", NAME, other_name, REMOVED_NAME, capabilities=WITHOUT_MARKER)
+    sim = sim_at("b", state, NAME, other_name, capabilities=WITHOUT_MARKER)
+    sim.publish(NAME, *THREE_IPS)
+    sim.publish(REMOVED_NAME, *THREE_IPS)
+    sim.publish(other_name, FOREIGN_IP)
+    run(sim.start(), THREE_IPS[0])
+    assert (sim.dns(NAME), sim.dns(other_name)) == (THREE_IPS[1:], (FOREIGN_IP,))
+    assert len(sim.held_ids()) == 1
+    assert sim.status.released == (REMOVED_NAME,)
 
 
 def test_name_in_a_different_zone_at_the_new_location_is_unmanaged() -> None:
-    sim = sim_at("b", left_at("a"), capabilities=MARKED)
+    sim = sim_at("b", state_published_at("a"), capabilities=WITH_MARKER)
     sim.zones = ("www.example.org", "example.org")
     sim.markers["www.example.org"] = OUR_TOKEN
-    sim.publish(NAME, FOREIGN)
+    sim.publish(NAME, FOREIGN_IP)
     run(sim.start())
-    assert sim.dns(NAME) == (FOREIGN,)
+    assert sim.dns(NAME) == (FOREIGN_IP,)
 
 
 def test_location_change_at_runtime_makes_existing_records_unmanaged() -> None:
-    sim = sim_at("a", StoredState(), capabilities=MARKED).start()
+    sim = sim_at("a", StoredState(), capabilities=WITH_MARKER).start()
     run(sim)
     sim.markers.clear()
-    sim.publish(NAME, FOREIGN)
+    sim.publish(NAME, FOREIGN_IP)
     (provider,) = sim.settings.providers
     sim.feed(SettingsChanged(replace(sim.settings, providers=(replace(provider, place="b"),))))
     run(sim)
-    assert (sim.dns(NAME), sim.markers) == ((FOREIGN,), {"example.org": sim.token})
-    assert len(sim.held()) == 1
+    assert (sim.dns(NAME), sim.markers) == ((FOREIGN_IP,), {"example.org": sim.token})
+    assert len(sim.held_ids()) == 1
     assert not sim.state.checkpoint.owned.keys() & {RRsetKey(NAME, "A")}
 
 
 def test_dry_run_shows_the_held_adoption_and_stores_nothing() -> None:
-    state = left_at("a")
-    sim = sim_at("b", state, capabilities=MARKED, dry_run=True)
-    sim.publish(NAME, FOREIGN)
+    state = state_published_at("a")
+    sim = sim_at("b", state, capabilities=WITH_MARKER, dry_run=True)
+    sim.publish(NAME, FOREIGN_IP)
     run(sim.start(lease=False))
-    assert len(sim.held()) == 1
+    assert len(sim.held_ids()) == 1
     assert (sim.state, sim.markers) == (state, {})
 
 
 def test_a_new_state_directory_finds_released_names_by_the_marker() -> None:
-    old_sim = sim_at("a", StoredState(), NAME, GONE, capabilities=MARKED).start()
+    old_sim = sim_at("a", StoredState(), NAME, REMOVED_NAME, capabilities=WITH_MARKER).start()
     run(old_sim)
-    sim = sim_at("a", StoredState(), capabilities=MARKED)
+    sim = sim_at("a", StoredState(), capabilities=WITH_MARKER)
     sim.markers, sim.listed, sim.records = old_sim.markers, old_sim.listed, old_sim.records
     sim.start(lease=False).feed(LeaseChanged(sim.lease(term=1, nonce="n2")))
     run(sim)
-    assert (sim.status.released, sim.dns(GONE)) == ((GONE,), THREE)
-    assert sim.command("release", GONE).ok
+    assert (sim.status.released, sim.dns(REMOVED_NAME)) == ((REMOVED_NAME,), THREE_IPS)
+    assert sim.command("release", REMOVED_NAME).ok
     assert sim.status.released == ()
-    new_sim = sim_at("a", sim.state, capabilities=MARKED)
+    new_sim = sim_at("a", sim.state, capabilities=WITH_MARKER)
     new_sim.markers, new_sim.records = sim.markers, sim.records
-    new_sim.listed = {"example.org": (NAME, GONE)}
+    new_sim.listed = {"example.org": (NAME, REMOVED_NAME)}
     new_sim.start(lease=False).feed(LeaseChanged(new_sim.lease(term=2, nonce="n3")))
     run(new_sim)
-    assert (new_sim.status.released, new_sim.dns(GONE)) == ((), THREE)
+    assert (new_sim.status.released, new_sim.dns(REMOVED_NAME)) == ((), THREE_IPS)
 
 
 def test_listing_in_the_marker_does_not_make_a_configured_name_owned() -> None:
-    old_sim = sim_at("a", StoredState(), capabilities=MARKED).start()
+    old_sim = sim_at("a", StoredState(), capabilities=WITH_MARKER).start()
     run(old_sim)
-    sim = sim_at("a", StoredState(), capabilities=MARKED)
+    sim = sim_at("a", StoredState(), capabilities=WITH_MARKER)
     sim.markers, sim.listed = old_sim.markers, {"example.org": (NAME, "www.example.com")}
-    sim.publish(NAME, FOREIGN)
+    sim.publish(NAME, FOREIGN_IP)
     sim.start(lease=False).feed(LeaseChanged(sim.lease(term=1, nonce="n2")))
     run(sim)
-    assert (sim.dns(NAME), sim.status.released) == ((FOREIGN,), ())
+    assert (sim.dns(NAME), sim.status.released) == ((FOREIGN_IP,), ())

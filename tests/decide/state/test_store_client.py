@@ -20,7 +20,7 @@ FIRST_FAILURES = {lb.addresses[j]: "down" for lb in LBS for j in (0, 1)}
 MORE_FAILURES = {lb.addresses[2]: "down" for lb in LBS}
 
 
-def in_dns(sim: ControllerSim) -> int:
+def published_count(sim: ControllerSim) -> int:
     return sum(len(values) for _, values in sim.records.values())
 
 
@@ -30,14 +30,14 @@ def test_a_new_lease_does_not_reset_the_withdrawal_window() -> None:
     sim.vote_all("up")
     sim.wait(3600)
     sim.vote_all(FIRST_FAILURES)
-    assert in_dns(sim) == 10
+    assert published_count(sim) == 10
     sim.wait(1)
     sim.feed(LeaseChanged(None))
     sim.feed(LeaseChanged(sim.lease(term=1, nonce="n2")))
     sim.vote_all(MORE_FAILURES)
     sim.wait(1)
-    assert in_dns(sim) == 10
-    assert len(sim.held()) == 5
+    assert published_count(sim) == 10
+    assert len(sim.held_ids()) == 5
 
 
 def test_a_new_lease_does_not_reset_flaps() -> None:
@@ -63,14 +63,14 @@ def test_full_disk_blocks_writes_without_a_crash_until_space_is_available() -> N
     sim = ControllerSim(settings(balancer(WWW, A, B))).start()
     sim.vote_all("up")
     sim.wait(5)
-    sim.fail_commit.extend(["no space left on device"] * 2000)
+    sim.commit_errors.extend(["no space left on device"] * 2000)
     sim.vote_all({A: "down"})
     for _ in range(1100):
         assert not sim.command("pause").ok
     sim.wait(120)
     assert sim.dns(WWW) == (A, B)
     assert "state-store" in sim.kinds()
-    sim.fail_commit.clear()
+    sim.commit_errors.clear()
     sim.wait(60)
     assert sim.dns(WWW) == (B,)
     assert "state-store" not in sim.kinds()
@@ -80,7 +80,7 @@ def test_any_successful_commit_resolves_the_store_alert() -> None:
     sim = ControllerSim(settings(balancer(WWW, A, B))).start()
     sim.vote_all("up")
     sim.wait(5)
-    sim.fail_commit.append("no space left on device")
+    sim.commit_errors.append("no space left on device")
     response = sim.command("drain", A)
     assert not response.ok
     assert "no space left on device" in response.sentence
@@ -94,16 +94,16 @@ def test_commit_failure_under_an_old_lease_raises_no_alert_and_blocks_nothing() 
     sim = ControllerSim(settings(balancer(WWW, A, B))).start()
     sim.vote_all("up")
     sim.wait(5)
-    sim.fail_commit.extend(["Another leader decided otherwise"] * 6)
+    sim.commit_errors.extend(["Another leader decided otherwise"] * 6)
     sim.vote_all({A: "down"})
     sim.wait(40)
     assert "state-store" in sim.kinds()
     sim.hold_commits = True
-    assert not sim.fail_commit
+    assert not sim.commit_errors
     sim.wait(40)
     sim.feed(LeaseChanged(None))
     assert "state-store" not in sim.kinds()
-    sim.fail_commit.append("Another leader decided otherwise")
+    sim.commit_errors.append("Another leader decided otherwise")
     sim.finish_commits()
     assert "state-store" not in sim.kinds()
     sim.feed(LeaseChanged(sim.lease(term=1, nonce="n2")))
@@ -120,24 +120,24 @@ def test_new_lease_waits_for_the_pending_commit_of_this_instance() -> None:
     sim.vote_all({A: "down", B: "down"})
     sim.hold_commits = True
     sim.vote_all({c: "down"})
-    held_ids = sim.held()
-    assert len(held_ids) == len(sim.commits_held) == 1
+    held_ids = sim.held_ids()
+    assert len(held_ids) == len(sim.pending_commits) == 1
     sim.feed(LeaseChanged(None))
     sim.wait(61)
     sim.feed(LeaseChanged(sim.lease(term=1, nonce="n2")))
     sim.wait(1)
-    assert len(sim.commits_held) == 1
+    assert len(sim.pending_commits) == 1
     sim.finish_commits()
     sim.wait(1)
     assert sim.dns(WWW) == (c, d)
-    assert sim.held() == held_ids
+    assert sim.held_ids() == held_ids
 
 
 def test_command_with_an_uncertain_commit_reports_an_unknown_outcome() -> None:
     sim = ControllerSim(settings(balancer(WWW, A, B))).start()
     sim.vote_all("up")
     sim.wait(5)
-    sim.fail_commit.append("it may or may not be in force")
+    sim.commit_errors.append("it may or may not be in force")
     sim.uncertain = True
     response = sim.command("drain", A)
     assert (response.ok, response.sentence) == (False, "it may or may not be in force")

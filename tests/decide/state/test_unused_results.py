@@ -15,8 +15,8 @@ from tests.decide.auto_check_servers import WWW, auto_checked_balancer, report
 from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
 
 A, API, HOST = "192.0.2.1", "api.example.org", "lb.provider.example"
-OTHER = balancer("other.example.org", A)
-INVALID = tuple(LoadBalancer(name, (), fault="a typo") for name in (WWW, API))
+OTHER_LB = balancer("other.example.org", A)
+INVALID_LBS = tuple(LoadBalancer(name, (), fault="a typo") for name in (WWW, API))
 
 
 def successor(*lbs: LoadBalancer, is_cluster: bool = True) -> ControllerSim:
@@ -28,7 +28,7 @@ def successor(*lbs: LoadBalancer, is_cluster: bool = True) -> ControllerSim:
     old_sim.feed(EndpointsDiscovered({HOST: (Target(A),)}))
     for _ in range(3):
         report(old_sim, {A: ("200", "200")})
-    assert stored(old_sim) == {WWW, HOST}
+    assert stored_keys(old_sim) == {WWW, HOST}
     sim = ControllerSim(
         settings(*lbs, digest=second), records=old_sim.records, state=old_sim.state
     ).start()
@@ -37,22 +37,22 @@ def successor(*lbs: LoadBalancer, is_cluster: bool = True) -> ControllerSim:
     return sim
 
 
-def stored(sim: ControllerSim) -> set[str]:
+def stored_keys(sim: ControllerSim) -> set[str]:
     return {*sim.state.checkpoint.ways, *sim.state.checkpoint.found}
 
 
-@pytest.mark.parametrize("lbs", [(OTHER,), (balancer(WWW, A), balancer(API, A))])
+@pytest.mark.parametrize("lbs", [(OTHER_LB,), (balancer(WWW, A), balancer(API, A))])
 def test_results_are_kept_until_the_leaders_config_is_active(lbs: tuple[LoadBalancer, ...]) -> None:
     """Safety rule 3.5."""
     sim = successor(*lbs)
-    assert stored(sim) == {WWW, HOST}
+    assert stored_keys(sim) == {WWW, HOST}
     sim.feed(MemberConfigsCompared("second"))
-    assert stored(sim) == set()
+    assert stored_keys(sim) == set()
 
 
 def test_results_are_kept_while_a_load_balancer_is_invalid() -> None:
     """Safety rule 4.8."""
-    sim = successor(OTHER, *INVALID, is_cluster=False)
-    assert stored(sim) == {WWW, HOST}
-    sim.feed(SettingsChanged(settings(OTHER)))
-    assert stored(sim) == set()
+    sim = successor(OTHER_LB, *INVALID_LBS, is_cluster=False)
+    assert stored_keys(sim) == {WWW, HOST}
+    sim.feed(SettingsChanged(settings(OTHER_LB)))
+    assert stored_keys(sim) == set()

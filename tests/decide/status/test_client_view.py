@@ -17,7 +17,7 @@ def healthy_sim(**policy: object) -> ControllerSim:
     return sim
 
 
-def failovers_s(sim: ControllerSim) -> list[float]:
+def failover_times_s(sim: ControllerSim) -> list[float]:
     return [one.failover_s for one in sim.status.changes if one.failover_s is not None]
 
 
@@ -25,11 +25,11 @@ def test_failover_time_includes_the_time_a_change_was_held() -> None:
     sim = healthy_sim(max_withdraw=0.0)
     sim.vote_all({B: "down"})
     sim.wait(12)
-    sim.command("approve", *sim.held())
+    sim.command("approve", *sim.held_ids())
     sim.vote_all("up")
     sim.wait(10)
     assert sim.dns(WWW) == (A, B)
-    assert failovers_s(sim) == [pytest.approx(12, abs=0.1)]
+    assert failover_times_s(sim) == [pytest.approx(12, abs=0.1)]
 
 
 def test_failover_time_counts_from_the_first_failed_check() -> None:
@@ -37,7 +37,7 @@ def test_failover_time_counts_from_the_first_failed_check() -> None:
     sim.vote(sim.settings.agents[0], {}, reasons=decode_reasons({1: "no answer"}))
     sim.wait(0.5, keep_fresh=False)
     sim.vote_all({B: "down"})
-    assert failovers_s(sim) == [pytest.approx(0.5, abs=0.1)]
+    assert failover_times_s(sim) == [pytest.approx(0.5, abs=0.1)]
 
 
 def test_agent_that_failed_long_before_the_majority_does_not_start_the_clock() -> None:
@@ -45,13 +45,13 @@ def test_agent_that_failed_long_before_the_majority_does_not_start_the_clock() -
     sim.vote(sim.settings.agents[0], {B: "down"})
     sim.wait(600)
     sim.vote_all({B: "down"})
-    assert failovers_s(sim) == [pytest.approx(0, abs=0.1)]
+    assert failover_times_s(sim) == [pytest.approx(0, abs=0.1)]
 
 
 def test_drain_is_not_counted_as_a_failover() -> None:
     sim = healthy_sim()
     sim.command("drain", B)
-    assert (sim.dns(WWW), failovers_s(sim)) == ((A,), [])
+    assert (sim.dns(WWW), failover_times_s(sim)) == ((A,), [])
 
 
 @pytest.mark.parametrize(

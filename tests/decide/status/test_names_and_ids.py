@@ -17,24 +17,24 @@ from dnslb.model.votes.health import DOWN, UP, Report
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
 WWW, A, B = "www.example.org", "192.0.2.1", "192.0.2.2"
-TCP, HTTP = f"tcp://{A}:25", f"http://{A}:80"
+TCP_URL, HTTP_URL = f"tcp://{A}:25", f"http://{A}:80"
 
 
-class Recording(ControllerSim):
+class RecordingSim(ControllerSim):
     """A simulation that also keeps the fields of each event."""
 
     def __post_init__(self) -> None:
         super().__post_init__()
         self.fields: dict[str, dict[str, object]] = {}
 
-    def _carry_out(self, intent: Action):
+    def _execute(self, intent: Action):
         if isinstance(intent, Log):
             self.fields[intent.entry.kind] = dict(intent.entry.fields)
-        return super()._carry_out(intent)
+        return super()._execute(intent)
 
 
-def healthy_sim() -> Recording:
-    sim = Recording(settings(balancer(WWW, TCP, HTTP, B), unverified=None))
+def healthy_sim() -> RecordingSim:
+    sim = RecordingSim(settings(balancer(WWW, TCP_URL, HTTP_URL, B), unverified=None))
     sim.start().vote_all("up")
     sim.wait(5)
     sim.log.clear()
@@ -56,23 +56,23 @@ def test_address_with_two_checks_logs_each_transition_once():
 def test_transition_names_the_check_that_failed_alone():
     sim = healthy_sim()
     monitors = sim.status.monitors
-    for failing in ({HTTP}, {HTTP, TCP}, {TCP}, set()):
+    for failing in ({HTTP_URL}, {HTTP_URL, TCP_URL}, {TCP_URL}, set()):
         votes = bytes(DOWN if one.url in failing else UP for one in monitors.monitors)
         for agent in sim.settings.agents:
             sim.feed(ReportArrived(Report(agent, monitors, votes, sim.now.mono, sim.now.wall)))
-    assert transitions(sim) == [f"{A} ({HTTP}): down", f"{A}: up"]
+    assert transitions(sim) == [f"{A} ({HTTP_URL}): down", f"{A}: up"]
 
 
 def test_replies_add_the_check_only_if_the_address_has_several():
     sim = healthy_sim()
     assert sim.command("drain", f"tcp://{B}:80").sentence == f"{B} in {WWW} is drained"
     assert sim.command("clear", B).sentence == f"override cleared for {B} in {WWW}"
-    assert sim.command("force-up", TCP).sentence == f"{A} ({TCP}) in {WWW} is forced up"
+    assert sim.command("force-up", TCP_URL).sentence == f"{A} ({TCP_URL}) in {WWW} is forced up"
 
 
 def test_change_has_one_id_in_the_list_and_in_the_log_of_every_member():
     leader = healthy_sim()
-    follower = Recording(leader.settings, state=leader.state)
+    follower = RecordingSim(leader.settings, state=leader.state)
     follower.start(lease=False).vote_all("up")
     leader.refuse_writes(Failure("temporary", "busy"))
     leader.vote_all({B: "down"})
@@ -96,11 +96,11 @@ def test_follower_derives_the_same_id_if_the_provider_raised_the_ttl():
 
 
 def test_approved_change_is_logged_with_the_id_under_which_it_was_held():
-    sim = Recording(settings(balancer(WWW, A)))
+    sim = RecordingSim(settings(balancer(WWW, A)))
     sim.publish(WWW, B)
     sim.start().vote_all("up")
     sim.wait(5)
-    (held_id,) = sim.held()
+    (held_id,) = sim.held_ids()
     sim.command("approve", held_id)
     sim.wait(5)
     assert sim.fields["applied"]["held"] == held_id

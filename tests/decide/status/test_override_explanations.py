@@ -75,7 +75,7 @@ def test_failover_to_a_standby_is_not_attributed_to_its_cleared_drain() -> None:
 
 def test_health_count_that_changed_during_the_write_is_brought_up_to_date() -> None:
     sim = start_sim()
-    sim.slow = True
+    sim.hold_writes = True
     sim.vote_all({A: "down"})
     sim.vote_all({A: "down", B: "down"})
     sim.finish_writes()
@@ -85,15 +85,15 @@ def test_health_count_that_changed_during_the_write_is_brought_up_to_date() -> N
 
 def _finish_sent_write_after_vote(sim: ControllerSim, vote: str) -> None:
     """Change the health of A when it is too late to recall the write, then finish the write."""
-    sent_plans, sim.waiting = sim.waiting, []
+    sent_plans, sim.queued_plans = sim.queued_plans, []
     sim.vote_all({A: vote})
-    sim.waiting = sent_plans
+    sim.queued_plans = sent_plans
     sim.finish_writes()
 
 
 def test_recovery_during_the_write_does_not_erase_the_reason_for_a_withdrawal() -> None:
     sim = start_sim()
-    sim.slow = True
+    sim.hold_writes = True
     sim.vote_all({A: "down"})
     _finish_sent_write_after_vote(sim, "up")
     text = f"{WWW} A: withdraws {A}: 2 of 3 addresses healthy before the write (now 3)"
@@ -104,7 +104,7 @@ def test_failure_during_the_write_does_not_erase_the_reason_for_an_addition() ->
     sim = start_sim()
     sim.vote_all({A: "down"})
     sim.wait(5)
-    sim.slow = True
+    sim.hold_writes = True
     sim.vote_all("up")
     _finish_sent_write_after_vote(sim, "down")
     text = f"{WWW} A: adds {A}: 3 of 3 addresses healthy before the write (now 2)"

@@ -29,71 +29,71 @@ WWW = "www.example.org"
 A, B, C, D = (f"192.0.2.{n}" for n in range(1, 5))
 
 
-def healthy(*lbs, **options) -> ControllerSim:
+def healthy_sim(*lbs, **options) -> ControllerSim:
     sim = ControllerSim(settings(*(lbs or [balancer(WWW, A, B)]), **options)).start()
     sim.vote_all("up")
     sim.wait(70)
     return sim
 
 
-def linked(sim):
+def linked_alerts(sim):
     return link_to_root_causes(sim.status.attention, sim.status.zones)
 
 
-def blocked(sim):
-    return [row for row in linked(sim) if row.kind == "failover-blocked"]
+def blocked_alerts(sim):
+    return [alert for alert in linked_alerts(sim) if alert.kind == "failover-blocked"]
 
 
-def fires_after(sim, seconds):
+def assert_fires_after(sim, seconds):
     """Assert that the alert fires exactly then, and return it."""
     sim.wait(seconds - 0.1)
-    assert blocked(sim) == []
+    assert blocked_alerts(sim) == []
     sim.wait(0.2)
-    (row,) = blocked(sim)
-    assert (row.severity, row.subject) == ("critical", WWW)
-    return row
+    (alert,) = blocked_alerts(sim)
+    assert (alert.severity, alert.subject) == ("critical", WWW)
+    return alert
 
 
-def stays_quiet(sim):
+def assert_no_alert(sim):
     for _ in range(40):
         sim.wait(10)
-        assert blocked(sim) == []
+        assert blocked_alerts(sim) == []
 
 
 def test_normal_failover_raises_nothing():
-    sim = healthy()
+    sim = healthy_sim()
     sim.vote_all({A: "down"})
-    stays_quiet(sim)
+    assert_no_alert(sim)
     assert sim.dns(WWW) == (B,)
 
 
 @pytest.mark.parametrize("down_after_s", [0, 20])
 def test_write_that_hangs_fires_30_s_after_down_after_and_resolves(down_after_s):
-    sim = healthy(balancer(WWW, A, B, down_after_s=down_after_s))
-    sim.slow = True
+    sim = healthy_sim(balancer(WWW, A, B, down_after_s=down_after_s))
+    sim.hold_writes = True
     sim.vote_all({A: "down"})
-    row = fires_after(sim, down_after_s + 30)
-    assert A in row.sentence
-    assert WWW in row.sentence
-    assert "the provider has not responded" in row.sentence
-    assert row.part_of is None
+    alert = assert_fires_after(sim, down_after_s + 30)
+    assert A in alert.sentence
+    assert WWW in alert.sentence
+    assert "the provider has not responded" in alert.sentence
+    assert alert.part_of is None
     sim.finish_writes()
-    assert blocked(sim) == []
+    assert blocked_alerts(sim) == []
 
 
 def test_bug_in_address_selection_is_caught(monkeypatch):
-    sim = healthy()
-    wrong = DesiredAddresses((A, B), "verdict").because(Why.MIN_PUBLISHED, [A])
-    monkeypatch.setattr(balancer_module, "choose_addresses", lambda *_: wrong)
+    sim = healthy_sim()
+    wrong_selection = DesiredAddresses((A, B), "verdict").because(Why.MIN_PUBLISHED, [A])
+    monkeypatch.setattr(balancer_module, "choose_addresses", lambda *_: wrong_selection)
     sim.vote_all({A: "down"})
-    assert fires_after(sim, 30).sentence.endswith(f": {A} stays in DNS (min-published = 1)")
+    assert assert_fires_after(sim, 30).sentence.endswith(f": {A} stays in DNS (min-published = 1)")
 
 
 def test_bug_in_the_planner_is_caught(monkeypatch):
-    sim = healthy()
+    sim = healthy_sim()
     monkeypatch.setattr(plan, "_compare", lambda *_: [])
     sim.vote_all({A: "down"})
-    assert "report it as a bug" in fires_after(sim, 30).sentence
+    assert "report it as a bug" in assert_fires_after(sim, 30).sentence
 
 
 @pytest.mark.parametrize("zones", [1, 3])
@@ -113,38 +113,38 @@ def test_update_that_resumes_after_a_read_failure_is_not_reported_as_a_bug(zones
     sim.command("sync")
     sim.vote_all({A: "down"})
     sim.wait(40)
-    seen, carry_out = set(), sim._carry_out
+    causes, execute = set(), sim._execute
 
-    def watch(action):
+    def record_causes(action):
         if isinstance(action, PublishStatus):
-            seen.update(row.sentence.rpartition(": ")[2] for row in action.status.attention)
-        return carry_out(action)
+            causes.update(alert.sentence.rpartition(": ")[2] for alert in action.status.attention)
+        return execute(action)
 
-    monkeypatch.setattr(sim, "_carry_out", watch)
+    monkeypatch.setattr(sim, "_carry_out", record_causes)
     sim.refuse_reads(None)
     sim.hold_commits = True
     sim.command("sync")
     sim.wait(1)
     sim.finish_commits()
     sim.wait(1)
-    assert (sim.dns(WWW), blocked(sim)) == ((B,), [])
-    assert "the update is planned, and will be sent once dnslb has stored its state" in seen
-    assert not [text for text in seen if "bug" in text]
-    assert ("the update is being planned" in seen) == (zones > 1)
+    assert (sim.dns(WWW), blocked_alerts(sim)) == ((B,), [])
+    assert "the update is planned, and will be sent once dnslb has stored its state" in causes
+    assert not [text for text in causes if "bug" in text]
+    assert ("the update is being planned" in causes) == (zones > 1)
 
 
 def test_unmanaged_record_becomes_one_critical_alert_with_the_approve_command():
     sim = ControllerSim(settings(balancer(WWW, A, B)))
     sim.publish(WWW, A, D)
     sim.start().vote_all("up")
-    stays_quiet(sim)
+    assert_no_alert(sim)
     sim.vote_all({A: "down"})
-    row = fires_after(sim, 30)
-    assert "dnslb does not manage yet" in row.sentence
-    assert f"dnslbctl approve {sim.held()[0]}" in row.next
-    assert [r for r in linked(sim) if r.severity != "info" and r.part_of is None] == [row]
-    assert sim.command("drop", *sim.held()).ok
-    stays_quiet(sim)
+    alert = assert_fires_after(sim, 30)
+    assert "dnslb does not manage yet" in alert.sentence
+    assert f"dnslbctl approve {sim.held_ids()[0]}" in alert.next
+    assert [r for r in linked_alerts(sim) if r.severity != "info" and r.part_of is None] == [alert]
+    assert sim.command("drop", *sim.held_ids()).ok
+    assert_no_alert(sim)
 
 
 def test_address_that_never_passed_its_check_is_covered():
@@ -154,137 +154,139 @@ def test_address_that_never_passed_its_check_is_covered():
     for _ in range(7):
         report(sim, {A: (REFUSED, REFUSED), B: (REFUSED, "200")})
         sim.wait(5, keep_fresh=False)
-    (row,) = blocked(sim)
-    assert f"{A} never passed the health check" in row.sentence
-    assert f"dnslbctl drain {A}" in row.next
+    (alert,) = blocked_alerts(sim)
+    assert f"{A} never passed the health check" in alert.sentence
+    assert f"dnslbctl drain {A}" in alert.next
 
 
 def test_name_server_that_still_returns_the_address_fires_once_it_is_overdue():
-    sim = healthy(unverified=None)
+    sim = healthy_sim(unverified=None)
     sim.vote_all({A: "down"})
     key = RRsetKey(WWW, "A")
-    for overdue in (False, True):
-        lag = ServerLag("ns2", False, f"returns {A}", (str(key),), 1, sim.now.wall, overdue)
-        seen = VerificationReport("example.org", lagging=(lag,), answered=((key, (A, B)),))
-        sim.feed(PublicationChecked(seen))
-        assert len(blocked(sim)) == overdue
-    assert f"{A} is down but still returned for {WWW}" in blocked(sim)[0].sentence
-    assert "name server ns2" in blocked(sim)[0].sentence
+    for is_overdue in (False, True):
+        lag = ServerLag("ns2", False, f"returns {A}", (str(key),), 1, sim.now.wall, is_overdue)
+        verification = VerificationReport("example.org", lagging=(lag,), answered=((key, (A, B)),))
+        sim.feed(PublicationChecked(verification))
+        assert len(blocked_alerts(sim)) == is_overdue
+    assert f"{A} is down but still returned for {WWW}" in blocked_alerts(sim)[0].sentence
+    assert "name server ns2" in blocked_alerts(sim)[0].sentence
     sim.feed(PublicationChecked(VerificationReport("example.org")))
-    assert blocked(sim) == []
+    assert blocked_alerts(sim) == []
 
 
 def test_blocked_address_does_not_hide_one_that_a_name_server_still_returns():
     sim = ControllerSim(settings(auto_checked_balancer(A, B, C), unverified=None))
     sim.publish(WWW, A, B, C)
     sim.start()
-    for seen in ("200", *[REFUSED] * 7):
-        report(sim, {A: (REFUSED, REFUSED), B: (REFUSED, "200"), C: (REFUSED, seen)})
+    for check_result in ("200", *[REFUSED] * 7):
+        report(sim, {A: (REFUSED, REFUSED), B: (REFUSED, "200"), C: (REFUSED, check_result)})
         sim.wait(8, keep_fresh=False)
     key = RRsetKey(WWW, "A")
     lag = ServerLag("ns2", False, f"returns {C}", (str(key),), 1, sim.now.wall, True)
-    answered = ((key, (A, B, C)),)
-    sim.feed(PublicationChecked(VerificationReport("example.org", (), (lag,), answered=answered)))
-    (row,) = blocked(sim)
-    assert row.sentence.startswith(f"{A} is down but not withdrawn")
-    assert row.sentence.endswith(f"A name server also still returns the withdrawn {C}")
+    responses = ((key, (A, B, C)),)
+    sim.feed(PublicationChecked(VerificationReport("example.org", (), (lag,), answered=responses)))
+    (alert,) = blocked_alerts(sim)
+    assert alert.sentence.startswith(f"{A} is down but not withdrawn")
+    assert alert.sentence.endswith(f"A name server also still returns the withdrawn {C}")
 
 
 @pytest.mark.parametrize(("interval_s", "limit_s"), [(1, 60), (40, 120)])
 def test_unknown_health_fires_after_a_minute_or_three_intervals(interval_s, limit_s):
     checks = [Endpoint(Monitor("tcp", a, 80, interval_s=interval_s), a) for a in (A, B)]
-    sim = healthy(balancer(WWW, *checks))
+    sim = healthy_sim(balancer(WWW, *checks))
     sim.vote_all("unknown")
-    assert f"a failure of {A}, {B} would go unnoticed" in fires_after(sim, limit_s).sentence
+    assert f"a failure of {A}, {B} would go unnoticed" in assert_fires_after(sim, limit_s).sentence
     sim.vote_all({A: "up"})
-    assert blocked(sim) == []
+    assert blocked_alerts(sim) == []
 
 
 @pytest.mark.parametrize("obstacle", ["zone", "guard", "agents", "store"])
 def test_obstacle_with_its_own_critical_alert_is_the_only_notification(obstacle):
-    limit = GuardSettings(0.0 if obstacle == "guard" else 0.5, total_from=1)
-    sim = healthy(guard=limit)
+    guard_settings = GuardSettings(0.0 if obstacle == "guard" else 0.5, total_from=1)
+    sim = healthy_sim(guard=guard_settings)
     if obstacle == "zone":
         sim.refuse_writes(Failure("temporary", "the server is busy"))
-    sim.fail_commit.extend(["disk full"] * (1000 if obstacle == "store" else 0))
+    sim.commit_errors.extend(["disk full"] * (1000 if obstacle == "store" else 0))
     if obstacle != "agents":
         sim.vote_all({A: "down"})
     sim.wait(120, keep_fresh=obstacle != "agents")
-    (row,) = blocked(sim)
-    assert row.part_of is not None
-    status = replace(sim.status, attention=tuple(linked(sim)))
-    told = {p.alert[1:3] for p in problems_in(status).values() if p.severity == "critical"}
-    assert len(told) == 1
-    assert ("failover-blocked", WWW) not in told
+    (alert,) = blocked_alerts(sim)
+    assert alert.part_of is not None
+    status = replace(sim.status, attention=tuple(linked_alerts(sim)))
+    critical_alerts = {
+        p.alert[1:3] for p in problems_in(status).values() if p.severity == "critical"
+    }
+    assert len(critical_alerts) == 1
+    assert ("failover-blocked", WWW) not in critical_alerts
 
 
 def test_more_names_than_are_listed_still_share_one_cause():
-    sim = healthy(*(balancer(f"n{i}.example.org", A, B, C) for i in range(300)))
+    sim = healthy_sim(*(balancer(f"n{i}.example.org", A, B, C) for i in range(300)))
     sim.refuse_writes(Failure("temporary", "the server is busy"))
     sim.vote_all({A: "down"})
     sim.wait(31)
-    assert len(blocked(sim)) == 101
-    assert {row.part_of for row in blocked(sim)} == {"example.org"}
+    assert len(blocked_alerts(sim)) == 101
+    assert {alert.part_of for alert in blocked_alerts(sim)} == {"example.org"}
 
 
 @pytest.mark.parametrize("command", [("force-up", A), ("pause",), ("drain", B)])
 def test_override_keeps_its_severity(command):
-    sim = healthy(balancer(WWW, A, B, C))
+    sim = healthy_sim(balancer(WWW, A, B, C))
     assert sim.command(*command).ok
-    sim.slow = True
+    sim.hold_writes = True
     sim.vote_all({A: "down", C: "down" if command[0] == "drain" else "up"})
-    stays_quiet(sim)
+    assert_no_alert(sim)
     assert A in sim.dns(WWW)
 
 
-@pytest.mark.parametrize("least", [3, 0.75])
-def test_min_published_excuses_only_the_addresses_that_it_needs(least):
-    sim = healthy(balancer(WWW, A, B, C, D, min_published=least))
-    sim.slow = True
+@pytest.mark.parametrize("min_published", [3, 0.75])
+def test_min_published_excuses_only_the_addresses_that_it_needs(min_published):
+    sim = healthy_sim(balancer(WWW, A, B, C, D, min_published=min_published))
+    sim.hold_writes = True
     sim.vote_all({A: "down", B: "down"})
-    fires_after(sim, 30)
+    assert_fires_after(sim, 30)
     sim.finish_writes()
-    stays_quiet(sim)
+    assert_no_alert(sim)
     assert len(sim.dns(WWW)) == 3
 
 
-def kept_for_min_published(**policy) -> ControllerSim:
+def min_published_sim(**policy) -> ControllerSim:
     """Simulate that B is down but kept in DNS, and the withdrawn C has just recovered."""
-    sim = healthy(balancer(WWW, A, B, C, min_published=2, **policy))
+    sim = healthy_sim(balancer(WWW, A, B, C, min_published=2, **policy))
     for votes in ({C: "down"}, {B: "down"}):
         sim.vote_all(votes)
         sim.wait(100)
-    sim.slow = True
+    sim.hold_writes = True
     sim.vote_all({C: "up"})
     return sim
 
 
 def test_min_published_excuses_an_address_while_its_replacement_waits_for_up_after():
-    fires_after(kept_for_min_published(up_after_s=60), 60 + 30)
+    assert_fires_after(min_published_sim(up_after_s=60), 60 + 30)
 
 
 def test_min_published_excuses_an_address_while_its_replacement_awaits_failback():
-    sim = kept_for_min_published(failback="manual")
-    stays_quiet(sim)
-    assert sim.command("approve", *sim.held()).ok
-    fires_after(sim, 30)
+    sim = min_published_sim(failback="manual")
+    assert_no_alert(sim)
+    assert sim.command("approve", *sim.held_ids()).ok
+    assert_fires_after(sim, 30)
 
 
 def test_drift_setting_is_no_excuse_for_a_record_that_was_never_read():
-    before = healthy(drift="hold")
-    sim = ControllerSim(before.settings, records=before.records, state=before.state)
+    old_sim = healthy_sim(drift="hold")
+    sim = ControllerSim(old_sim.settings, records=old_sim.records, state=old_sim.state)
     sim.hold_reads = True
     sim.start().vote_all({A: "down", B: "up"})
-    assert "has not been able to read the zone" in fires_after(sim, 30).sentence
+    assert "has not been able to read the zone" in assert_fires_after(sim, 30).sentence
 
 
 @pytest.mark.parametrize("drift", ["report", "hold"])
 def test_edited_record_that_the_drift_setting_keeps_raises_nothing(drift):
-    sim = healthy(drift=drift)
+    sim = healthy_sim(drift=drift)
     sim.publish(WWW, A, B, D)
     assert sim.command("sync").ok
     sim.vote_all({A: "down"})
-    stays_quiet(sim)
+    assert_no_alert(sim)
     assert A in sim.dns(WWW)
 
 
@@ -293,104 +295,104 @@ def test_dry_run_and_follower_raise_nothing():
         sim = ControllerSim(settings(balancer(WWW, A, B), **options))
         sim.publish(WWW, A, B)
         sim.start(lease=False).vote_all({A: "down", B: "up"})
-        stays_quiet(sim)
+        assert_no_alert(sim)
 
 
 def test_new_leaders_wait_is_excluded():
-    sim = healthy(capabilities=Capabilities(write_s_max=20.0))
+    sim = healthy_sim(capabilities=Capabilities(write_s_max=20.0))
     sim.feed(LeaseChanged(None))
     sim.vote_all({A: "down"})
-    sim.slow = True
+    sim.hold_writes = True
     sim.feed(LeaseChanged(sim.lease(term=2, clean=False)))
-    fires_after(sim, 50)
+    assert_fires_after(sim, 50)
 
 
 def test_damping_of_the_alternative_and_recovery_from_a_total_outage_are_excluded():
     """Safety rules 4.7 and 4.9."""
-    sim = healthy(balancer(WWW, A, B, endpoint(f"tcp://{C}:80", priority=1), up_after_s=60))
+    sim = healthy_sim(balancer(WWW, A, B, endpoint(f"tcp://{C}:80", priority=1), up_after_s=60))
     sim.vote_all("down")
     sim.wait(100)
     sim.vote_all({B: "up"})
     sim.wait(65)
     assert A in sim.dns(WWW)
-    assert blocked(sim) == []
-    stays_quiet(sim)
+    assert blocked_alerts(sim) == []
+    assert_no_alert(sim)
     sim.vote_all({B: "down", C: "up"})
-    stays_quiet(sim)
+    assert_no_alert(sim)
     assert sim.dns(WWW) == (C,)
 
 
 def test_failed_address_that_is_no_longer_configured_is_covered():
-    sim = healthy()
+    sim = healthy_sim()
     sim.feed(SettingsChanged(settings(balancer(WWW, B, C))))
-    sim.slow = True
+    sim.hold_writes = True
     sim.vote_all({A: "down"})
-    assert A in fires_after(sim, 30).sentence
+    assert A in assert_fires_after(sim, 30).sentence
 
 
-def adding_c(how: str) -> ControllerSim:
+def sim_adding_c(write_state: str) -> ControllerSim:
     """Simulate that dnslb has sent the addition of C, but does not know the outcome."""
-    sim = healthy(balancer(WWW, A, B, C))
+    sim = healthy_sim(balancer(WWW, A, B, C))
     sim.vote_all({C: "down"})
     sim.wait(70)
-    if how == "in flight":
-        sim.slow = True
+    if write_state == "in flight":
+        sim.hold_writes = True
     else:
-        sim.lose_answers(landed=True)
+        sim.lose_responses(landed=True)
         sim.refuse_reads("timed out")
     sim.vote_all({C: "up"})
     sim.wait(20)
-    assert sim.waiting or C in sim.dns(WWW)
+    assert sim.queued_plans or C in sim.dns(WWW)
     return sim
 
 
-@pytest.mark.parametrize("how", ["in flight", "unanswered"])
-def test_address_of_an_unconfirmed_write_counts_as_possibly_published(how):
-    sim = adding_c(how)
-    sent, sim.waiting = sim.waiting, []  # A write that has been sent cannot be cancelled.
+@pytest.mark.parametrize("write_state", ["in flight", "unanswered"])
+def test_address_of_an_unconfirmed_write_counts_as_possibly_published(write_state):
+    sim = sim_adding_c(write_state)
+    sent, sim.queued_plans = sim.queued_plans, []  # A write that has been sent cannot be cancelled.
     sim.vote_all({C: "down"})
-    assert f"{C} is down but may still be in {WWW}" in fires_after(sim, 30).sentence
-    (outage,) = (row for row in sim.status.attention if row.subject == C)
+    assert f"{C} is down but may still be in {WWW}" in assert_fires_after(sim, 30).sentence
+    (outage,) = (alert for alert in sim.status.attention if alert.subject == C)
     assert "not in DNS" not in outage.sentence
-    sim.slow, sim.waiting = False, sent + sim.waiting
+    sim.hold_writes, sim.queued_plans = False, sent + sim.queued_plans
     sim.refuse_reads(None)
     sim.finish_writes()
     sim.wait(60)
-    assert (sim.dns(WWW), blocked(sim)) == ((A, B), [])
+    assert (sim.dns(WWW), blocked_alerts(sim)) == ((A, B), [])
 
 
 def test_unconfirmed_write_of_the_previous_leader_counts_until_the_zone_is_read():
-    before = adding_c("unanswered")
-    sim = ControllerSim(before.settings, records=before.records, state=before.state)
+    old_sim = sim_adding_c("unanswered")
+    sim = ControllerSim(old_sim.settings, records=old_sim.records, state=old_sim.state)
     sim.refuse_reads("timed out")
     sim.start().vote_all({A: "up", B: "up", C: "down"})
     sim.wait(40)
-    assert [row.facts.failed for row in blocked(sim)] == [(C,)]
+    assert [alert.facts.failed for alert in blocked_alerts(sim)] == [(C,)]
 
 
 def test_address_that_the_provider_refused_is_not_reported_as_published():
-    sim = healthy()
+    sim = healthy_sim()
     sim.refuse_writes(Failure("refused", "not allowed"))
     sim.settings = settings(balancer(WWW, A, B, C))
     sim.feed(SettingsChanged(sim.settings))
     sim.vote_all("up")
     sim.wait(10)
-    assert sim.refused
+    assert sim.refused_writes
     sim.vote_all({C: "down"})
-    stays_quiet(sim)
+    assert_no_alert(sim)
 
 
 def test_zone_alert_stays_critical_when_reads_start_to_fail_too():
-    sim = healthy()
+    sim = healthy_sim()
     sim.refuse_writes(Failure("temporary", "HTTP 500"))
     sim.vote_all({A: "down"})
     sim.wait(16)
     sim.refuse_reads("timed out")
     for _ in range(60):
         sim.wait(1)
-        (row,) = (row for row in sim.status.attention if row.kind == "zone-error")
-        assert row.severity == "critical"
-    assert row.sentence.startswith("cannot read zone")
+        (alert,) = (alert for alert in sim.status.attention if alert.kind == "zone-error")
+        assert alert.severity == "critical"
+    assert alert.sentence.startswith("cannot read zone")
 
 
 def test_alert_does_not_claim_that_a_record_that_was_never_read_has_the_address():
@@ -398,29 +400,29 @@ def test_alert_does_not_claim_that_a_record_that_was_never_read_has_the_address(
     sim.hold_reads = True
     sim.start().vote_all({A: "down", B: "up"})
     sim.wait(40)
-    (row,) = blocked(sim)
-    assert row.sentence.startswith(f"{A} is down but may still be in {WWW}")
+    (alert,) = blocked_alerts(sim)
+    assert alert.sentence.startswith(f"{A} is down but may still be in {WWW}")
 
 
 def test_stored_record_of_one_type_does_not_hide_an_unread_record_of_the_other():
     ipv6 = "2001:db8::1"
-    before = ControllerSim(settings(balancer(WWW, A, B, endpoint(f"tcp://[{ipv6}]:80"))))
-    before.publish(WWW, A, D)
-    before.publish(WWW, ipv6, rtype="AAAA")
-    before.start().vote_all("up")
-    before.wait(70)
-    assert set(before.state.checkpoint.owned) == {RRsetKey(WWW, "AAAA")}
-    sim = ControllerSim(before.settings, records=before.records, state=before.state)
+    old_sim = ControllerSim(settings(balancer(WWW, A, B, endpoint(f"tcp://[{ipv6}]:80"))))
+    old_sim.publish(WWW, A, D)
+    old_sim.publish(WWW, ipv6, rtype="AAAA")
+    old_sim.start().vote_all("up")
+    old_sim.wait(70)
+    assert set(old_sim.state.checkpoint.owned) == {RRsetKey(WWW, "AAAA")}
+    sim = ControllerSim(old_sim.settings, records=old_sim.records, state=old_sim.state)
     sim.hold_reads = True
     sim.start().vote_all({A: "down", B: "up", ipv6: "up"})
-    assert fires_after(sim, 30).sentence.startswith(f"{A} is down but may still be in {WWW}")
+    assert assert_fires_after(sim, 30).sentence.startswith(f"{A} is down but may still be in {WWW}")
 
 
 def with_disputed_standby(**policy) -> ControllerSim:
     """Simulate that A is published, and the agents have no majority on the standby B."""
     standby = endpoint(f"tcp://{B}:80", priority=1)
     # The other name keeps the agent that votes both addresses down from being suspect.
-    sim = healthy(balancer(WWW, A, standby, **policy), balancer("other.example.org", C))
+    sim = healthy_sim(balancer(WWW, A, standby, **policy), balancer("other.example.org", C))
     sim.vote("a1", {B: "down"})
     sim.vote("a2", {B: "unknown"})
     return sim
@@ -430,33 +432,33 @@ def with_disputed_standby(**policy) -> ControllerSim:
 def test_name_whose_published_addresses_are_all_down_fires_without_an_alternative(down_after_s):
     sim = with_disputed_standby(down_after_s=down_after_s)
     sim.vote_all({A: "down"})
-    row = fires_after(sim, down_after_s + 30)
-    assert row.sentence == (
+    alert = assert_fires_after(sim, down_after_s + 30)
+    assert alert.sentence == (
         f"{A} is down and {WWW} has no other address in DNS, so clients get errors: {B} cannot "
         "take over (health is unknown, because the agents disagree (1 up, 1 down; 2 must agree))"
     )
     sim.wait(60)
-    about_name = {r.kind: r.part_of for r in linked(sim) if r.subject == WWW}
-    assert about_name == {row.kind: None, "unknown": WWW, "possibly-down": WWW}
+    parent_by_kind = {r.kind: r.part_of for r in linked_alerts(sim) if r.subject == WWW}
+    assert parent_by_kind == {alert.kind: None, "unknown": WWW, "possibly-down": WWW}
     sim.vote_all({B: "up"})
-    assert (sim.dns(WWW), blocked(sim)) == ((B,), [])
+    assert (sim.dns(WWW), blocked_alerts(sim)) == ((B,), [])
 
 
 def test_all_down_alert_replaces_the_watchdogs_only_while_it_fires():
     sim = with_disputed_standby()
     sim.vote_all({A: "down", B: "down"})
-    stays_quiet(sim)
+    assert_no_alert(sim)
     assert "all-down" in sim.kinds()
     sim.vote_all({B: "unknown"})
     assert "all-down" not in sim.kinds()
-    assert len(blocked(sim)) == 1
+    assert len(blocked_alerts(sim)) == 1
 
 
 def test_unknown_address_in_dns_keeps_the_name_from_counting_as_down():
-    sim = healthy()
+    sim = healthy_sim()
     sim.vote_all({B: "unknown"})
     sim.vote_all({A: "down"})
-    stays_quiet(sim)
+    assert_no_alert(sim)
 
 
 @pytest.mark.parametrize("command", [("force-up", A), ("pause",)])
@@ -464,57 +466,57 @@ def test_name_that_is_down_by_the_operators_choice_raises_nothing(command):
     sim = with_disputed_standby()
     assert sim.command(*command).ok
     sim.vote_all({A: "down"})
-    stays_quiet(sim)
+    assert_no_alert(sim)
 
 
 def test_forced_down_address_that_fails_and_cannot_be_replaced_fires():
     sim = with_disputed_standby()
     assert sim.command("force-down", A).ok
     sim.vote_all({A: "down"})
-    fires_after(sim, 30)
+    assert_fires_after(sim, 30)
 
 
 def test_min_published_is_no_excuse_for_a_name_without_a_working_address():
-    sim = healthy(balancer(WWW, A, endpoint(f"tcp://{B}:80", priority=1), min_published=2))
-    sim.slow = True
+    sim = healthy_sim(balancer(WWW, A, endpoint(f"tcp://{B}:80", priority=1), min_published=2))
+    sim.hold_writes = True
     sim.vote_all({A: "down"})
-    assert "the provider has not responded" in fires_after(sim, 30).sentence
+    assert "the provider has not responded" in assert_fires_after(sim, 30).sentence
 
 
 def test_name_server_that_returns_only_failed_addresses_fires_without_an_alternative():
-    sim = healthy(balancer(WWW, A, endpoint(f"tcp://{B}:80", priority=1)), unverified=None)
+    sim = healthy_sim(balancer(WWW, A, endpoint(f"tcp://{B}:80", priority=1)), unverified=None)
     sim.vote_all({A: "down"})
     sim.vote_all({B: "unknown"})
     key = RRsetKey(WWW, "A")
     lag = ServerLag("ns2", False, f"returns {A}", (str(key),), 1, sim.now.wall, overdue=True)
-    seen = VerificationReport("example.org", lagging=(lag,), answered=((key, (A,)),))
-    sim.feed(PublicationChecked(seen))
-    assert f"{A} is down but still returned" in blocked(sim)[0].sentence
+    verification = VerificationReport("example.org", lagging=(lag,), answered=((key, (A,)),))
+    sim.feed(PublicationChecked(verification))
+    assert f"{A} is down but still returned" in blocked_alerts(sim)[0].sentence
 
 
-@pytest.mark.parametrize("second", ["up", "unknown"])
-@pytest.mark.parametrize("end", ["up", "down", "drain"])
-def test_address_with_a_down_vote_but_no_majority_warns_after_a_minute(second, end):
-    sim = healthy()
+@pytest.mark.parametrize("second_vote", ["up", "unknown"])
+@pytest.mark.parametrize("resolution", ["up", "down", "drain"])
+def test_address_with_a_down_vote_but_no_majority_warns_after_a_minute(second_vote, resolution):
+    sim = healthy_sim()
     sim.vote("a3", {A: "unknown"})
-    sim.vote("a2", {A: second})
+    sim.vote("a2", {A: second_vote})
     sim.wait(20)
     sim.vote("a1", {A: "down"})
     sim.wait(59.9)
     assert "possibly-down" not in sim.kinds()
     sim.wait(0.2)
-    (row,) = (row for row in linked(sim) if row.severity != "info")
-    assert (row.kind, row.severity, row.part_of) == ("possibly-down", "warning", None)
-    assert row.sentence.startswith(f"{WWW}: {A} may be down, but too few agents agree")
-    if end == "drain":
+    (alert,) = (alert for alert in linked_alerts(sim) if alert.severity != "info")
+    assert (alert.kind, alert.severity, alert.part_of) == ("possibly-down", "warning", None)
+    assert alert.sentence.startswith(f"{WWW}: {A} may be down, but too few agents agree")
+    if resolution == "drain":
         assert sim.command("drain", A).ok
     else:
-        sim.vote_all({A: end})
+        sim.vote_all({A: resolution})
     assert "possibly-down" not in sim.kinds()
 
 
 def test_outvoted_or_missing_down_vote_raises_no_warning():
-    sim = healthy(balancer(WWW, A, B, C))
+    sim = healthy_sim(balancer(WWW, A, B, C))
     sim.vote("a1", {A: "down"})
     sim.vote_all({B: "unknown"})
     sim.wait(120)
@@ -536,7 +538,7 @@ def test_unread_record_stays_critical_when_another_address_recovers():
     sim.wait(40)
     sim.vote_all({B: "up"})
     for _ in range(60):
-        assert "all-down" in sim.kinds() or [r.facts.failed for r in blocked(sim)] == [(A,)]
+        assert "all-down" in sim.kinds() or [r.facts.failed for r in blocked_alerts(sim)] == [(A,)]
         sim.wait(1)
 
 
@@ -544,14 +546,14 @@ def test_failed_address_may_be_the_only_one_in_an_unread_record():
     sim = ControllerSim(settings(balancer(WWW, A, B)))
     sim.hold_reads = True
     sim.start().vote_all({A: "down", B: "unknown"})
-    assert fires_after(sim, 30).sentence.startswith(f"{A} is down but may still be in {WWW}")
+    assert assert_fires_after(sim, 30).sentence.startswith(f"{A} is down but may still be in {WWW}")
 
 
 def with_blocked_withdrawal() -> ControllerSim:
-    sim = healthy()
+    sim = healthy_sim()
     sim.refuse_writes(Failure("temporary", "HTTP 500"))
     sim.vote_all({A: "down"})
-    fires_after(sim, 30)
+    assert_fires_after(sim, 30)
     return sim
 
 
@@ -561,7 +563,7 @@ def test_alert_keeps_firing_through_a_brief_loss_of_the_majority(addresses):
     for votes in [dict.fromkeys(addresses, "unknown"), {A: "down", B: "up"}] * 2:
         sim.vote_all(votes)
         for _ in range(10):
-            assert [row.facts.failed for row in blocked(sim)] == [(A,)]
+            assert [alert.facts.failed for alert in blocked_alerts(sim)] == [(A,)]
             sim.wait(1)
 
 
@@ -569,7 +571,7 @@ def test_lasting_loss_of_the_majority_ends_the_alert_and_counts_as_unknown_from_
     sim = with_blocked_withdrawal()
     sim.vote_all("unknown")
     sim.wait(14.9)
-    assert blocked(sim)
+    assert blocked_alerts(sim)
     sim.wait(0.2)
-    assert blocked(sim) == []
-    assert "would go unnoticed" in fires_after(sim, 44.9).sentence
+    assert blocked_alerts(sim) == []
+    assert "would go unnoticed" in assert_fires_after(sim, 44.9).sentence

@@ -12,8 +12,10 @@ from tests.decide.controller_sim import ControllerSim, balancer, settings
 WWW, A, B, V6 = "www.example.org", "192.0.2.1", "192.0.2.2", "2001:db8::1"
 
 
-def leader_and_follower(*more: str) -> tuple[ControllerSim, ControllerSim]:
-    leader = ControllerSim(settings(*(balancer(name, A, B, V6) for name in (WWW, *more)))).start()
+def leader_and_follower(*extra_addresses: str) -> tuple[ControllerSim, ControllerSim]:
+    leader = ControllerSim(
+        settings(*(balancer(name, A, B, V6) for name in (WWW, *extra_addresses)))
+    ).start()
     leader.vote_all("up")
     leader.wait(5)
     follower = ControllerSim(settings(balancer(WWW, A, B, V6)), state=leader.state).start(
@@ -23,7 +25,7 @@ def leader_and_follower(*more: str) -> tuple[ControllerSim, ControllerSim]:
     return leader, follower
 
 
-def reported(leader: ControllerSim, follower: ControllerSim) -> list[str]:
+def follower_reports(leader: ControllerSim, follower: ControllerSim) -> list[str]:
     follower.feed(StateLoaded(leader.state, 0.0))
     return [text for kind, text in follower.log if kind == "elsewhere"]
 
@@ -34,17 +36,17 @@ def test_follower_logs_a_withdrawal_only_once_the_provider_has_accepted_it(addre
     leader.refuse_writes(Failure("refused", "the zone is frozen"))
     leader.vote_all({address: "down"})
     leader.wait(5)
-    assert leader.refused
-    assert reported(leader, follower) == []
+    assert leader.refused_writes
+    assert follower_reports(leader, follower) == []
     leader.refuse_writes(None)
     leader.command("sync")
     leader.wait(5)
-    (text,) = reported(leader, follower)
+    (text,) = follower_reports(leader, follower)
     assert f"withdraws {address}" in text
 
 
 def test_follower_does_not_claim_that_an_address_of_an_unconfirmed_write_is_absent() -> None:
-    leader = ControllerSim(settings(balancer(WWW, A, B)), slow=True).start()
+    leader = ControllerSim(settings(balancer(WWW, A, B)), hold_writes=True).start()
     leader.vote_all("up")
     leader.wait(5)
     follower = ControllerSim(leader.settings, state=leader.state).start(lease=False)
@@ -52,16 +54,16 @@ def test_follower_does_not_claim_that_an_address_of_an_unconfirmed_write_is_abse
     follower.wait(5)
     follower.vote_all({A: "down"})
 
-    def outage() -> str:
-        return next(row.sentence for row in follower.status.attention if row.kind == "outage")
+    def outage_text() -> str:
+        return next(alert.sentence for alert in follower.status.attention if alert.kind == "outage")
 
-    assert "failed and may be in DNS, because a write is not confirmed" in outage()
+    assert "failed and may be in DNS, because a write is not confirmed" in outage_text()
     impact = served_dns_message(follower.status)["impact"]
     assert impact["sentence"].endswith(f"may have added a failed address to {WWW}")
     leader.finish_writes()
     leader.wait(5)
     follower.feed(StateLoaded(leader.state, 0.0))
-    assert "failed but is still in DNS" in outage()
+    assert "failed but is still in DNS" in outage_text()
 
 
 def test_only_the_leader_calls_a_name_released() -> None:
@@ -71,20 +73,20 @@ def test_only_the_leader_calls_a_name_released() -> None:
     assert "released" in follower.kinds()
 
 
-@pytest.mark.parametrize("leads", [False, True], ids=["follower", "leader that cannot read"])
-def test_no_alert_claims_what_an_unread_and_unmanaged_rrset_has(leads: bool) -> None:
-    before = ControllerSim(settings(balancer(WWW, A, V6)))
-    before.publish(WWW, A, B)
-    before.start().vote_all("up")
-    before.wait(5)
-    assert before.kinds().count("held-first-contact") == 1
-    sim = ControllerSim(before.settings, records=before.records, state=before.state)
+@pytest.mark.parametrize("is_leader", [False, True], ids=["follower", "leader that cannot read"])
+def test_no_alert_claims_what_an_unread_and_unmanaged_rrset_has(is_leader: bool) -> None:
+    old_sim = ControllerSim(settings(balancer(WWW, A, V6)))
+    old_sim.publish(WWW, A, B)
+    old_sim.start().vote_all("up")
+    old_sim.wait(5)
+    assert old_sim.kinds().count("held-first-contact") == 1
+    sim = ControllerSim(old_sim.settings, records=old_sim.records, state=old_sim.state)
     sim.refuse_reads("timed out")
-    sim.start(lease=leads).vote_all({A: "down", V6: "up"})
+    sim.start(lease=is_leader).vote_all({A: "down", V6: "up"})
     sim.wait(10)
-    sentences = {row.kind: row.sentence for row in sim.status.attention}
-    assert sentences["family-down"] == f"{WWW}: all IPv4 addresses are down"
-    assert "in DNS" not in sentences["outage"]
+    messages = {alert.kind: alert.sentence for alert in sim.status.attention}
+    assert messages["family-down"] == f"{WWW}: all IPv4 addresses are down"
+    assert "in DNS" not in messages["outage"]
     assert sim.status.loadbalancers[WWW].published is None
 
 

@@ -10,10 +10,10 @@ from tests.decide.controller_sim import ControllerSim, balancer, settings
 
 WWW, ZONE = "www.example.org", "example.org"
 A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
-FOREIGN = "192.0.2.99"
+FOREIGN_IP = "192.0.2.99"
 
 
-def published(**options: object) -> ControllerSim:
+def published_sim(**options: object) -> ControllerSim:
     """A, B and C are in DNS."""
     sim = ControllerSim(settings(balancer(WWW, A, B, C, max_withdraw=1.0), **options)).start()
     sim.vote_all("up")
@@ -23,74 +23,76 @@ def published(**options: object) -> ControllerSim:
 
 def states(sim: ControllerSim) -> list[tuple[str, tuple[str, ...]]]:
     """Return the states of the changes since A, B and C were published, newest first."""
-    return [(one.state, one.after) for one in sim.status.changes][:-1]
+    return [(change.state, change.after) for change in sim.status.changes][:-1]
 
 
-@pytest.mark.parametrize("landed", [True, False])
-def test_change_is_reported_as_applied_only_after_a_read_confirms_it(landed: bool) -> None:
-    sim = published(unverified=None)
-    sim.lose_answers(landed)
+@pytest.mark.parametrize("was_applied", [True, False])
+def test_change_is_reported_as_applied_only_after_a_read_confirms_it(was_applied: bool) -> None:
+    sim = published_sim(unverified=None)
+    sim.lose_responses(was_applied)
     sim.refuse_reads("nobody answers")
     sim.vote_all({A: "down"})
     sim.wait(5)
-    (waiting, _) = sim.status.changes
-    assert (waiting.state, waiting.error) == ("pending", "sent, and no answer came")
+    (pending_change, _) = sim.status.changes
+    assert (pending_change.state, pending_change.error) == ("pending", "sent, and no answer came")
     sim.refuse_reads(None)
     sim.wait(60)
     (change, _) = sim.status.changes
     assert (change.state, change.after, change.error) == ("applied", (B, C), None)
     assert change.applied_wall - change.created_wall >= 5
-    assert change.plan_id == sim.applied[-1].id
-    assert change.attempts == (1 if landed else 2)
-    assert ("lost" in change.reason) is landed
+    assert change.plan_id == sim.applied_plans[-1].id
+    assert change.attempts == (1 if was_applied else 2)
+    assert ("lost" in change.reason) is was_applied
     assert sum("withdraws" in text for kind, text in sim.log if kind == "applied") == 1
     # It is verified at the name servers, like any other change.
     assert sim.expected[ZONE][RRsetKey(WWW, "A")].plan_id == change.plan_id
 
 
 @pytest.mark.parametrize(
-    ("landed", "told"),
+    ("applied_addresses", "expected_states"),
     [
         ((A, B, C), [("applied", (C,))]),
         ((B, C), [("applied", (C,)), ("applied", (B, C))]),
         ((C,), [("applied", (C,))]),
     ],
 )
-def test_only_the_in_flight_writes_that_took_effect_are_reported_as_applied(landed, told) -> None:
-    sim = published()
-    sim.slow = True
+def test_only_the_in_flight_writes_that_took_effect_are_reported_as_applied(
+    applied_addresses, expected_states
+) -> None:
+    sim = published_sim()
+    sim.hold_writes = True
     sim.vote_all({A: "down"})
     sim.wait(4)
     sim.vote_all({B: "down"})
     sim.wait(4)
-    assert len(sim.waiting) == 2
-    sim.slow = False
-    sim.lose_answers(False, 2)
-    sim.publish(WWW, *landed)
+    assert len(sim.queued_plans) == 2
+    sim.hold_writes = False
+    sim.lose_responses(False, 2)
+    sim.publish(WWW, *applied_addresses)
     sim.finish_writes()
     sim.wait(60)
-    assert states(sim) == told
+    assert states(sim) == expected_states
 
 
 def test_approval_is_consumed_by_a_write_whose_response_is_lost() -> None:
     """The same external edit, made again, needs another approval."""
-    sim = published(drift="hold")
+    sim = published_sim(drift="hold")
     for _ in range(2):
-        sim.publish(WWW, FOREIGN)
+        sim.publish(WWW, FOREIGN_IP)
         sim.wait(301)
-        assert len(sim.held()) == 1
-        sim.lose_answers(True)
-        assert sim.command("approve", *sim.held()).ok
+        assert len(sim.held_ids()) == 1
+        sim.lose_responses(True)
+        assert sim.command("approve", *sim.held_ids()).ok
         sim.wait(60)
         assert sim.dns(WWW) == (A, B, C)
 
 
 def test_write_that_fails_after_lease_loss_is_not_listed_as_pending() -> None:
-    sim = published()
-    sim.slow = True
+    sim = published_sim()
+    sim.hold_writes = True
     sim.vote_all({A: "down"})
     sim.feed(LeaseChanged(None))
-    sim.lose_answers(True)
+    sim.lose_responses(True)
     sim.finish_writes()
     sim.wait(5)
     assert states(sim) == []

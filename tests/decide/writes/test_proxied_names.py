@@ -16,17 +16,21 @@ ZONE, WWW, API = "example.org", "www.example.org", "api.example.org"
 A, B = "192.0.2.1", "192.0.2.2"
 
 
-class Proxying(ControllerSim):
-    proxied = frozenset({WWW})
+class ProxyingSim(ControllerSim):
+    proxied_names = frozenset({WWW})
 
     def _read(self, zone: str, names: frozenset[str]) -> ZoneReading | Failure:
         reading = super()._read(zone, names)
-        return reading if isinstance(reading, Failure) else replace(reading, proxied=self.proxied)
+        return (
+            reading
+            if isinstance(reading, Failure)
+            else replace(reading, proxied=self.proxied_names)
+        )
 
     def _write(self, plan: Plan) -> WriteEnded:
         outcome = super()._write(plan).outcome
         if isinstance(outcome.result, WriteReceipt):
-            names = self.proxied.intersection(change.key.name for change in plan.changes)
+            names = self.proxied_names.intersection(change.key.name for change in plan.changes)
             outcome = replace(outcome, result=replace(outcome.result, proxied=names))
         return WriteEnded(outcome)
 
@@ -34,8 +38,8 @@ class Proxying(ControllerSim):
         return {key.name for key in self.expected.get(ZONE, ())}
 
 
-def started(www: LoadBalancer) -> Proxying:
-    sim = Proxying(settings(www, balancer(API, A, B), unverified=None))
+def start_sim(www: LoadBalancer) -> ProxyingSim:
+    sim = ProxyingSim(settings(www, balancer(API, A, B), unverified=None))
     sim.publish(WWW, *www.addresses)
     sim.publish(API, A, B)
     sim.start()
@@ -45,7 +49,7 @@ def started(www: LoadBalancer) -> Proxying:
 
 
 def test_proxied_name_is_not_verified_before_or_after_a_failover() -> None:
-    sim = started(balancer(WWW, A, B))
+    sim = start_sim(balancer(WWW, A, B))
     assert sim.verified_names() == {API}
     sim.vote_all({A: "down"})
     sim.wait(30)
@@ -54,27 +58,31 @@ def test_proxied_name_is_not_verified_before_or_after_a_failover() -> None:
 
 
 def test_verification_ends_when_the_proxy_is_turned_on() -> None:
-    sim = started(balancer(WWW, A, B))
-    sim.proxied = frozenset({WWW, API})
+    sim = start_sim(balancer(WWW, A, B))
+    sim.proxied_names = frozenset({WWW, API})
     sim.feed(ZonesPossiblyChanged((ZONE,)))
     sim.wait(5)
     assert sim.verified_names() == set()
 
 
-@pytest.mark.parametrize("last_seen", [{WWW}, {API}, set()], ids=["always", "turned on", "off"])
-def test_proxy_setting_of_a_deleted_name_survives_a_restart(last_seen: set[str]) -> None:
-    sim = started(balancer(WWW, A, B))
-    sim.proxied = frozenset(last_seen)
+@pytest.mark.parametrize("last_proxied", [{WWW}, {API}, set()], ids=["always", "turned on", "off"])
+def test_proxy_setting_of_a_deleted_name_survives_a_restart(last_proxied: set[str]) -> None:
+    sim = start_sim(balancer(WWW, A, B))
+    sim.proxied_names = frozenset(last_proxied)
     sim.feed(ZonesPossiblyChanged((ZONE,)))
     sim.vote_all({A: "down"})
     sim.wait(30)
     state = from_bytes(to_bytes(SavedState(sim.state)), "state.json").state
-    sim = Proxying(sim.settings, state=state)
-    sim.proxied = frozenset()
+    sim = ProxyingSim(sim.settings, state=state)
+    sim.proxied_names = frozenset()
     sim.start().vote_all("up")
     sim.wait(5)
-    created = [change for plan in sim.applied for change in plan.changes if not change.before]
-    assert {c.key.name: bool(c.proxied) for c in created} == {n: n in last_seen for n in (WWW, API)}
+    creations = [
+        change for plan in sim.applied_plans for change in plan.changes if not change.before
+    ]
+    assert {c.key.name: bool(c.proxied) for c in creations} == {
+        n: n in last_proxied for n in (WWW, API)
+    }
 
 
 @pytest.mark.parametrize(
@@ -88,6 +96,8 @@ def test_proxy_setting_of_a_deleted_name_survives_a_restart(last_seen: set[str])
 def test_config_incompatible_with_the_proxy_raises_a_critical_alert(
     www: LoadBalancer, cause: str | None
 ) -> None:
-    alerts = [row for row in started(www).status.attention if row.kind == "not-ready"]
-    assert [(row.severity, row.subject) for row in alerts] == ([("critical", WWW)] if cause else [])
-    assert all(cause and cause in row.sentence for row in alerts)
+    alerts = [alert for alert in start_sim(www).status.attention if alert.kind == "not-ready"]
+    assert [(alert.severity, alert.subject) for alert in alerts] == (
+        [("critical", WWW)] if cause else []
+    )
+    assert all(cause and cause in alert.sentence for alert in alerts)

@@ -30,117 +30,122 @@ A, B = "192.0.2.1", "192.0.2.2"
 KEY = RRsetKey(WWW, "A")
 
 
-def applied(**options: object) -> ControllerSim:
+def applied_sim(**options: object) -> ControllerSim:
     """Return a simulation with two addresses applied at ``www``, but not yet verified."""
-    given = {"unverified": None, **options}
-    sim = ControllerSim(settings(balancer(WWW, A, B), balancer(API, A, B), **given)).start()
+    all_options = {"unverified": None, **options}
+    sim = ControllerSim(settings(balancer(WWW, A, B), balancer(API, A, B), **all_options)).start()
     sim.vote_all("up")
     sim.wait(5)
     assert sim.dns(WWW) == (A, B)
     return sim
 
 
-def newest(sim: ControllerSim, name: str = WWW) -> ChangeView:
+def latest_change(sim: ControllerSim, name: str = WWW) -> ChangeView:
     return next(view for view in sim.status.changes if view.key.name == name)
 
 
-def see(sim: ControllerSim, *keys: RRsetKey, **more: object) -> None:
+def confirm(sim: ControllerSim, *keys: RRsetKey, **fields: object) -> None:
     """The verifier has seen what is expected at these keys, 0.25 s after it was applied."""
     seen = tuple(ConfirmedRRset(sim.expected[ZONE][key], 0.25) for key in keys)
-    sim.feed(PublicationChecked(VerificationReport(ZONE, seen, **more)))  # type: ignore[arg-type]
+    sim.feed(PublicationChecked(VerificationReport(ZONE, seen, **fields)))  # type: ignore[arg-type]
 
 
-def lag(server: str = "ns2", overdue: bool = True, silent: bool = False) -> ServerLag:
-    sentence = "does not answer" if silent else "answers 192.0.2.9 for it"
-    return ServerLag(server, silent, sentence, (str(KEY),), 1, 1_700_000_000.0, overdue)
+def lag(server: str = "ns2", overdue: bool = True, unreachable: bool = False) -> ServerLag:
+    sentence = "does not answer" if unreachable else "answers 192.0.2.9 for it"
+    return ServerLag(server, unreachable, sentence, (str(KEY),), 1, 1_700_000_000.0, overdue)
 
 
 # ------------------------------------------------------------------------ applied and published
 
 
 def test_applied_change_is_queued_for_verification_on_the_name_servers() -> None:
-    sim = applied()
+    sim = applied_sim()
     expected = sim.expected[ZONE][KEY]
     assert expected.rrset == RRset(KEY, 60, (A, B))
-    assert (newest(sim).state, newest(sim).published_wall) == ("applied", None)
-    assert (newest(sim).plan_id, newest(sim).applied_wall) == (
+    assert (latest_change(sim).state, latest_change(sim).published_wall) == ("applied", None)
+    assert (latest_change(sim).plan_id, latest_change(sim).applied_wall) == (
         expected.plan_id,
         expected.applied_wall,
     )
 
 
 def test_change_is_marked_published_once_all_name_servers_return_it() -> None:
-    sim = applied()
+    sim = applied_sim()
     sim.wait(1)
-    see(sim, KEY)
-    assert (newest(sim).state, newest(sim).published_wall) == ("published", sim.now.wall)
-    assert newest(sim, API).state == "applied"
+    confirm(sim, KEY)
+    assert (latest_change(sim).state, latest_change(sim).published_wall) == (
+        "published",
+        sim.now.wall,
+    )
+    assert latest_change(sim, API).state == "applied"
     assert ("published", f"{KEY}: verified on all queried name servers after 0.25 s") in sim.log
 
 
 def test_verification_of_an_earlier_change_does_not_publish_a_later_one() -> None:
     """The same set can be applied twice: only the second time counts, when it is wanted."""
-    sim = applied()
-    before = ConfirmedRRset(sim.expected[ZONE][KEY], 0.5)
+    sim = applied_sim()
+    old_confirmation = ConfirmedRRset(sim.expected[ZONE][KEY], 0.5)
     sim.vote_all({B: "down"})
     assert sim.expected[ZONE][KEY].rrset == RRset(KEY, 60, (A,))
-    sim.feed(PublicationChecked(VerificationReport(ZONE, (before,))))
+    sim.feed(PublicationChecked(VerificationReport(ZONE, (old_confirmation,))))
     assert {v.state for v in sim.status.changes if v.key == KEY} == {"applied"}
-    see(sim, KEY)
+    confirm(sim, KEY)
     states = [v.state for v in sim.status.changes if v.key == KEY]
     assert states == ["published", "applied"]
 
 
 def test_a_removed_rrset_is_expected_to_be_absent() -> None:
-    sim = applied()
+    sim = applied_sim()
     sim.settings = replace(sim.settings, loadbalancers=sim.settings.loadbalancers[:1])
     sim.feed(SettingsChanged(sim.settings))
     sim.command("release", API, delete=True)
     expected = sim.expected[ZONE][RRsetKey(API, "A")]
     assert expected.rrset is None
-    see(sim, RRsetKey(API, "A"))
-    assert newest(sim, API).state == "published"
+    confirm(sim, RRsetKey(API, "A"))
+    assert latest_change(sim, API).state == "published"
 
 
 def test_verification_changes_nothing_that_is_written() -> None:
-    sim = applied()
-    written = len(sim.applied)
-    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(), lag("ns3", silent=True)))))
+    sim = applied_sim()
+    write_count = len(sim.applied_plans)
+    sim.feed(
+        PublicationChecked(VerificationReport(ZONE, lagging=(lag(), lag("ns3", unreachable=True))))
+    )
     sim.wait(600)
-    assert len(sim.applied) == written
+    assert len(sim.applied_plans) == write_count
     assert sim.dns(WWW) == (A, B)
 
 
 def test_alert_mentions_views_only_for_a_server_that_may_serve_another_view() -> None:
-    sim = applied()
+    sim = applied_sim()
     lags = replace(lag(), other_view=True), lag("ns3")
     sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=lags)))
-    rows = {r.subject: r for r in sim.status.attention if r.kind == "not-published"}
-    other, slow = rows[f"{ZONE} at ns2"], rows[f"{ZONE} at ns3"]
-    assert "view" in other.sentence
-    assert "view" in other.next
-    assert "view" not in slow.sentence + slow.next
+    alerts = {r.subject: r for r in sim.status.attention if r.kind == "not-published"}
+    view_alert, lag_alert = alerts[f"{ZONE} at ns2"], alerts[f"{ZONE} at ns3"]
+    assert "view" in view_alert.sentence
+    assert "view" in view_alert.next
+    assert "view" not in lag_alert.sentence + lag_alert.next
 
 
 # -------------------------------------------------------------------- what is expected no longer
 
 
 def test_externally_changed_record_is_not_verified() -> None:
-    sim = applied(drift="report")
+    sim = applied_sim(drift="report")
     sim.publish(WWW, "192.0.2.99")
     sim.command("sync")
     assert sim.expected[ZONE].keys() == {RRsetKey(API, "A")}
 
 
 def test_names_removed_from_the_config_are_no_longer_verified() -> None:
-    sim = applied()
+    sim = applied_sim()
     sim.settings = replace(sim.settings, loadbalancers=sim.settings.loadbalancers[:1])
     sim.feed(SettingsChanged(sim.settings))
     assert sim.expected[ZONE].keys() == {KEY}
 
 
 def test_verification_and_its_alerts_stop_when_the_lease_is_lost() -> None:
-    sim = applied()
+    sim = applied_sim()
     sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(),), unverified="why not")))
     assert sim.kinds() == ["not-published", "not-verified"]
     sim.feed(LeaseChanged(None))
@@ -153,23 +158,23 @@ def test_verification_and_its_alerts_stop_when_the_lease_is_lost() -> None:
 # ------------------------------------------------------------------------ what a lease begins with
 
 
-def restarted(sim: ControllerSim, **options: object) -> ControllerSim:
+def restart(sim: ControllerSim, **options: object) -> ControllerSim:
     """Start another process on the stored state and the same DNS."""
-    given = {"unverified": None, **options}
-    settings_ = settings(*sim.settings.loadbalancers, **given)
-    return ControllerSim(settings_, records=sim.records, now=sim.now, state=sim.state).start()
+    all_options = {"unverified": None, **options}
+    new_settings = settings(*sim.settings.loadbalancers, **all_options)
+    return ControllerSim(new_settings, records=sim.records, now=sim.now, state=sim.state).start()
 
 
 def test_unchanged_owned_records_are_verified_when_a_lease_begins() -> None:
     """A server that lagged before a restart still lags after it, and that must be reported."""
-    sim = restarted(applied())
+    sim = restart(applied_sim())
     assert sim.expected[ZONE].keys() == {KEY, RRsetKey(API, "A")}
     expected = sim.expected[ZONE][KEY]
     assert (expected.rrset, expected.plan_id) == (RRset(KEY, 60, (A, B)), None)
     sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(),))))
     assert "not-published" in sim.kinds()
-    seen = tuple(ConfirmedRRset(one, 1.0) for one in sim.expected.pop(ZONE).values())
-    sim.feed(PublicationChecked(VerificationReport(ZONE, seen)))
+    confirmations = tuple(ConfirmedRRset(rrset, 1.0) for rrset in sim.expected.pop(ZONE).values())
+    sim.feed(PublicationChecked(VerificationReport(ZONE, confirmations)))
     assert "not-published" not in sim.kinds()
     assert "published" not in [kind for kind, _ in sim.log]
     assert sim.status.counters.get("published") is None
@@ -180,24 +185,24 @@ def test_unchanged_owned_records_are_verified_when_a_lease_begins() -> None:
 
 def test_records_already_correct_at_first_start_are_verified() -> None:
     """Nothing is written then, but the name servers may still return something else."""
-    before = applied()
-    sim = restarted(ControllerSim(before.settings, records=before.records))
+    old_sim = applied_sim()
+    sim = restart(ControllerSim(old_sim.settings, records=old_sim.records))
     assert KEY in sim.expected[ZONE]
     sim.vote_all("up")
     sim.wait(5)
-    assert not sim.applied
+    assert not sim.applied_plans
     assert not sim.status.zones[ZONE].is_answered
     sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(),))))
     assert "not-published" in sim.kinds()
 
 
 def test_each_lease_restarts_verification_and_a_change_replaces_the_expectation() -> None:
-    sim = restarted(applied())
-    before = sim.expected[ZONE][KEY]
+    sim = restart(applied_sim())
+    old_expectation = sim.expected[ZONE][KEY]
     sim.feed(LeaseChanged(None))
     sim.wait(5)
     sim.feed(LeaseChanged(sim.lease(nonce="n2")))
-    assert sim.expected[ZONE][KEY].applied_mono > before.applied_mono
+    assert sim.expected[ZONE][KEY].applied_mono > old_expectation.applied_mono
     sim.vote_all("up")
     sim.wait(5)
     sim.vote_all({B: "down"})
@@ -208,37 +213,41 @@ def test_each_lease_restarts_verification_and_a_change_replaces_the_expectation(
 
 
 def test_nothing_is_verified_at_startup_for_drifted_records_or_when_disabled() -> None:
-    sim = applied()
+    sim = applied_sim()
     sim.publish(WWW, "192.0.2.99")
-    assert restarted(sim, drift="report").expected[ZONE].keys() == {RRsetKey(API, "A")}
-    unverified = restarted(applied(), unverified="-verify-servers is off")
-    assert unverified.expected == {}
+    assert restart(sim, drift="report").expected[ZONE].keys() == {RRsetKey(API, "A")}
+    unverified_sim = restart(applied_sim(), unverified="-verify-servers is off")
+    assert unverified_sim.expected == {}
 
 
 # ---------------------------------------------------------------------- what the operator sees
 
 
 def test_overdue_name_server_raises_an_alert_until_it_catches_up() -> None:
-    sim = applied()
+    sim = applied_sim()
     sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(overdue=False),))))
     assert sim.status.zones[ZONE].lagging == (lag(overdue=False),)
     assert sim.kinds() == []
     sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(),))))
-    (row,) = sim.status.attention
-    assert (row.severity, row.kind, row.subject) == ("warning", "not-published", f"{ZONE} at ns2")
-    assert row.sentence == (
+    (alert,) = sim.status.attention
+    assert (alert.severity, alert.kind, alert.subject) == (
+        "warning",
+        "not-published",
+        f"{ZONE} at ns2",
+    )
+    assert alert.sentence == (
         "name server ns2 has served outdated records for example.org since 2023-11-14T22:13:20Z. "
         "It answers 192.0.2.9 for it"
     )
-    see(sim, KEY)
+    confirm(sim, KEY)
     assert sim.kinds() == []
-    told = [kind for kind, _ in sim.log if kind in ("not-published", "caught-up")]
-    assert told == ["not-published", "caught-up"]
+    logged_kinds = [kind for kind, _ in sim.log if kind in ("not-published", "caught-up")]
+    assert logged_kinds == ["not-published", "caught-up"]
 
 
 def test_name_server_that_still_lags_is_not_logged_as_caught_up() -> None:
     """After another change it is not overdue for a moment."""
-    sim = applied()
+    sim = applied_sim()
     for overdue in (True, False, True):
         sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(overdue=overdue),))))
     assert [kind for kind, _ in sim.log].count("not-published") == 1
@@ -247,10 +256,10 @@ def test_name_server_that_still_lags_is_not_logged_as_caught_up() -> None:
 
 
 def test_log_distinguishes_a_server_that_caught_up_from_one_no_longer_queried() -> None:
-    sim = applied()
-    for queried in (("ns1", "ns2"), ("ns1",)):
+    sim = applied_sim()
+    for queried_servers in (("ns1", "ns2"), ("ns1",)):
         sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(),))))
-        sim.feed(PublicationChecked(VerificationReport(ZONE, queried=queried)))
+        sim.feed(PublicationChecked(VerificationReport(ZONE, queried=queried_servers)))
     assert [text for kind, text in sim.log if kind == "caught-up"] == [
         "name server ns2 has caught up with the changes to example.org",
         "name server ns2 is no longer queried for example.org",
@@ -258,7 +267,7 @@ def test_log_distinguishes_a_server_that_caught_up_from_one_no_longer_queried() 
 
 
 def test_server_has_not_caught_up_when_the_name_servers_become_unknown() -> None:
-    sim = applied()
+    sim = applied_sim()
     sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(),))))
     sim.feed(PublicationChecked(VerificationReport(ZONE, unverified="the NS lookup failed")))
     assert [text for kind, text in sim.log if kind == "caught-up"] == [
@@ -267,38 +276,38 @@ def test_server_has_not_caught_up_when_the_name_servers_become_unknown() -> None
 
 
 def test_unresponsive_name_server_is_not_reported_as_returning_wrong_data() -> None:
-    sim = applied()
-    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(silent=True),))))
-    (row,) = sim.status.attention
-    assert row.sentence == (
+    sim = applied_sim()
+    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(unreachable=True),))))
+    (alert,) = sim.status.attention
+    assert alert.sentence == (
         "name server ns2 does not answer, so changes to example.org cannot be verified there"
     )
 
 
 def test_advice_for_a_local_server_that_refuses_the_zone_omits_ns_records() -> None:
-    refuses = replace(lag(silent=True), rcode="REFUSED")
-    there = explanations.lag_next_step(refuses, "file")
-    here = explanations.lag_next_step(replace(refuses, is_here=True), "file")
-    assert ("NS records" in there, "NS records" in here) == (True, False)
+    refusal = replace(lag(unreachable=True), rcode="REFUSED")
+    remote_advice = explanations.lag_next_step(refusal, "file")
+    local_advice = explanations.lag_next_step(replace(refusal, is_here=True), "file")
+    assert ("NS records" in remote_advice, "NS records" in local_advice) == (True, False)
 
 
 def test_unverifiable_change_stays_applied_and_an_alert_gives_the_reason() -> None:
-    sim = applied()
+    sim = applied_sim()
     sim.feed(
         PublicationChecked(VerificationReport(ZONE, unverified="ns9.example.org has no address"))
     )
-    (row,) = sim.status.attention
-    assert (row.severity, row.kind) == ("info", "not-verified")
-    assert "ns9.example.org has no address" in row.sentence
+    (alert,) = sim.status.attention
+    assert (alert.severity, alert.kind) == ("info", "not-verified")
+    assert "ns9.example.org has no address" in alert.sentence
     assert sim.status.zones[ZONE].unverified == "ns9.example.org has no address"
-    assert newest(sim).state == "applied"
+    assert latest_change(sim).state == "applied"
 
 
 def test_disabled_verification_is_shown_in_the_zone_status_without_an_alert() -> None:
-    sim = applied(unverified="-verify-servers is off")
+    sim = applied_sim(unverified="-verify-servers is off")
     assert sim.expected == {}
     assert sim.status.zones[ZONE].unverified == "-verify-servers is off"
-    assert newest(sim).state == "applied"
+    assert latest_change(sim).state == "applied"
     assert sim.kinds() == []
 
 
@@ -313,15 +322,15 @@ def test_response_may_differ_from_the_expected_only_by_order_or_a_lower_ttl() ->
     assert not expected.is_met_by((A,), 60)
     assert not expected.is_met_by((A, B, "192.0.2.3"), 60)
     assert not expected.is_met_by((), 0)
-    absent = expected._replace(rrset=None)
-    assert absent.is_met_by((), 0)
-    assert not absent.is_met_by((A,), 60)
+    expected_absence = expected._replace(rrset=None)
+    assert expected_absence.is_met_by((), 0)
+    assert not expected_absence.is_met_by((A,), 60)
 
 
 # ------------------------------------------------------------------------------ many at once
 
 
-def many(count: int = 40) -> ControllerSim:
+def many_zones_sim(count: int = 40) -> ControllerSim:
     """Return a simulation in which an address of this many zones has failed, and no write has
     finished.
     """
@@ -332,35 +341,35 @@ def many(count: int = 40) -> ControllerSim:
     sim.vote_all("up")
     sim.wait(5)
     for zone in zones:
-        seen = tuple(ConfirmedRRset(one, 0.1) for one in sim.expected[zone].values())
-        sim.feed(PublicationChecked(VerificationReport(zone, seen)))
+        confirmations = tuple(ConfirmedRRset(rrset, 0.1) for rrset in sim.expected[zone].values())
+        sim.feed(PublicationChecked(VerificationReport(zone, confirmations)))
     sim.expected.clear()
-    sim.slow = True
+    sim.hold_writes = True
     sim.vote_all({B: "down"})
-    assert len(sim.waiting) == count
+    assert len(sim.queued_plans) == count
     return sim
 
 
-def finish(sim: ControllerSim, count: int) -> None:
-    rest = sim.waiting[count:]
-    del sim.waiting[count:]
+def finish_writes(sim: ControllerSim, count: int) -> None:
+    remaining_plans = sim.queued_plans[count:]
+    del sim.queued_plans[count:]
     sim.finish_writes()
-    sim.waiting += rest
+    sim.queued_plans += remaining_plans
 
 
 def test_verification_is_deferred_while_many_writes_are_pending() -> None:
-    sim = many()
-    finish(sim, 10)
+    sim = many_zones_sim()
+    finish_writes(sim, 10)
     assert sim.expected == {}
-    finish(sim, 20)
+    finish_writes(sim, 20)
     assert len(sim.expected) == 30
-    finish(sim, 10)
+    finish_writes(sim, 10)
     assert len(sim.expected) == 40
 
 
 def test_stuck_writes_defer_verification_for_only_five_seconds() -> None:
-    sim = many()
-    finish(sim, 10)
+    sim = many_zones_sim()
+    finish_writes(sim, 10)
     sim.wait(4.5)
     assert sim.expected == {}
     sim.wait(1)
@@ -369,20 +378,20 @@ def test_stuck_writes_defer_verification_for_only_five_seconds() -> None:
 
 def test_verification_of_many_zones_starts_in_batches() -> None:
     """Each begins tasks in the event loop."""
-    sim = many(120)
-    written = ZoneResultBatch(tuple(sim._write(plan) for plan in sim.waiting))
-    told = sim.controller.step(written, sim.now)
-    while any(isinstance(action, VerifyPropagation) for action in told):
-        assert sum(isinstance(action, VerifyPropagation) for action in told) <= 50
-        for action in told:
-            sim._carry_out(action)
-        told = sim.controller.step(DeadlineReached(), sim.now)
+    sim = many_zones_sim(120)
+    write_results = ZoneResultBatch(tuple(sim._write(plan) for plan in sim.queued_plans))
+    actions = sim.controller.step(write_results, sim.now)
+    while any(isinstance(action, VerifyPropagation) for action in actions):
+        assert sum(isinstance(action, VerifyPropagation) for action in actions) <= 50
+        for action in actions:
+            sim._execute(action)
+        actions = sim.controller.step(DeadlineReached(), sim.now)
     assert len(sim.expected) == 120
 
 
 def test_running_verification_is_updated_immediately_on_reload() -> None:
-    sim = many()
-    finish(sim, 10)
+    sim = many_zones_sim()
+    finish_writes(sim, 10)
     sim.wait(5.5)
     (zone, *_) = sim.expected
     sim.settings = replace(
@@ -402,10 +411,10 @@ def test_published_loopback_address_raises_a_warning() -> None:
     sim = ControllerSim(settings(lb)).start()
     sim.vote_all("up")
     sim.wait(5)
-    [row] = [row for row in sim.status.attention if row.kind == "loopback-published"]
-    assert row.severity == "warning"
-    assert "127.0.0.1" in row.sentence
-    assert "address = " in row.next
+    [alert] = [alert for alert in sim.status.attention if alert.kind == "loopback-published"]
+    assert alert.severity == "warning"
+    assert "127.0.0.1" in alert.sentence
+    assert "address = " in alert.next
 
 
 def test_outage_does_not_claim_a_withdrawal_while_a_name_server_returns_the_address() -> None:
@@ -415,14 +424,14 @@ def test_outage_does_not_claim_a_withdrawal_while_a_name_server_returns_the_addr
     sim.vote_all({B: "down"})
     sim.wait(5)
 
-    def outage(*served: str) -> str:
-        answered = ((KEY, served),) if served else ()
-        sim.feed(PublicationChecked(VerificationReport(ZONE, answered=answered)))
-        return next(row.sentence for row in sim.status.attention if row.kind == "outage")
+    def outage_text(*served_ips: str) -> str:
+        responses = ((KEY, served_ips),) if served_ips else ()
+        sim.feed(PublicationChecked(VerificationReport(ZONE, answered=responses)))
+        return next(alert.sentence for alert in sim.status.attention if alert.kind == "outage")
 
-    assert outage(A, B) == (
+    assert outage_text(A, B) == (
         f"{B} in {WWW} failed but is still in DNS, because a name server returns outdated records; "
         "1 of 2 endpoints healthy"
     )
-    assert "failed and was withdrawn from DNS" in outage()
-    assert "failed and was withdrawn from DNS" in outage(A, "192.0.2.9")
+    assert "failed and was withdrawn from DNS" in outage_text()
+    assert "failed and was withdrawn from DNS" in outage_text(A, "192.0.2.9")

@@ -24,76 +24,78 @@ from dnslb.model.dns.records import (
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
 NAMES = [f"w{i:02}.example.org" for i in range(20)]
-INCLUDED = Blocker("its records are in an included file", "move them to the zone file")
+INCLUDE_BLOCKER = Blocker("its records are in an included file", "move them to the zone file")
 
 
-class Blocking(ControllerSim):
-    """A provider that reports ``blockers``, and refuses those names if ``refuses`` is set."""
+class BlockingSim(ControllerSim):
+    """A provider that reports ``blockers``, and refuses those names if ``refuses_writes`` is set."""
 
     blockers: dict[str, Blocker]
-    refuses = True
+    refuses_writes = True
     failure = Failure("refused", "not allowed")
     needs_test_write = False
-    attempts = 0
-    readings = 0
+    write_attempts = 0
+    read_count = 0
 
     def _read(self, zone: str, names: frozenset[str]) -> ZoneReading | Failure:
-        self.readings += 1
+        self.read_count += 1
         reading = super()._read(zone, names)
-        found = {RRsetKey(name, "A"): one for name, one in self.blockers.items() if name in names}
+        blockers = {
+            RRsetKey(name, "A"): blocker for name, blocker in self.blockers.items() if name in names
+        }
         if isinstance(reading, Failure):
             return reading
-        return replace(reading, blockers=found, needs_test_write=self.needs_test_write)
+        return replace(reading, blockers=blockers, needs_test_write=self.needs_test_write)
 
     def _write(self, plan: Plan) -> WriteEnded:
-        self.attempts += 1
+        self.write_attempts += 1
         self.needs_test_write = False
-        if self.refuses and any(change.key.name in self.blockers for change in plan.changes):
+        if self.refuses_writes and any(change.key.name in self.blockers for change in plan.changes):
             return WriteEnded(WriteOutcome(plan, self.failure))
         return super()._write(plan)
 
     def alerts(self) -> list[tuple[str, str, str]]:
-        rows = (row for row in self.status.attention if row.kind == "not-ready")
-        return [(row.severity, row.sentence, row.next) for row in rows]
+        alerts = (alert for alert in self.status.attention if alert.kind == "not-ready")
+        return [(alert.severity, alert.sentence, alert.next) for alert in alerts]
 
     def fail_one_endpoint_of_each(self) -> None:
-        self.vote_all({pair(i)[0]: "down" for i in range(len(NAMES))})
+        self.vote_all({ip_pair(i)[0]: "down" for i in range(len(NAMES))})
 
-    def not_failed_over(self) -> list[str]:
+    def names_not_failed_over(self) -> list[str]:
         return [name for name in NAMES if len(self.dns(name)) == 2]
 
 
-def pair(i: int) -> list[str]:
+def ip_pair(i: int) -> list[str]:
     return [f"192.0.2.{2 * i}", f"192.0.2.{2 * i + 1}"]
 
 
-def started(blockers: dict[str, Blocker], **options: object) -> Blocking:
+def start_sim(blockers: dict[str, Blocker], **options: object) -> BlockingSim:
     """DNS is as configured, so nothing has to be written."""
-    sim = Blocking(settings(*[balancer(n, *pair(i)) for i, n in enumerate(NAMES)], **options))
+    sim = BlockingSim(settings(*[balancer(n, *ip_pair(i)) for i, n in enumerate(NAMES)], **options))
     sim.blockers = blockers
     for i, name in enumerate(NAMES):
-        sim.publish(name, *pair(i))
+        sim.publish(name, *ip_pair(i))
     sim.start(lease=not sim.settings.dry_run)
     sim.vote_all("up")
     sim.wait(5)
-    assert sim.attempts == 0
+    assert sim.write_attempts == 0
     return sim
 
 
 @pytest.mark.parametrize("dry_run", [False, True])
 def test_blocked_name_is_critical_before_any_failure(dry_run: bool) -> None:
-    sim = started({NAMES[3]: INCLUDED}, dry_run=dry_run)
-    sentence = f"{NAMES[3]} cannot fail over: {INCLUDED.cause}"
-    assert sim.alerts() == [("critical", sentence, INCLUDED.fix)]
+    sim = start_sim({NAMES[3]: INCLUDE_BLOCKER}, dry_run=dry_run)
+    sentence = f"{NAMES[3]} cannot fail over: {INCLUDE_BLOCKER.cause}"
+    assert sim.alerts() == [("critical", sentence, INCLUDE_BLOCKER.fix)]
 
 
 def test_names_with_one_cause_share_one_alert() -> None:
-    ((_, sentence, _),) = started(dict.fromkeys(NAMES, INCLUDED)).alerts()
+    ((_, sentence, _),) = start_sim(dict.fromkeys(NAMES, INCLUDE_BLOCKER)).alerts()
     assert sentence.startswith(f"{', '.join(NAMES[:3])} and 17 more cannot fail over")
 
 
 def test_number_of_alerts_for_a_zone_is_limited() -> None:
-    alerts = started({name: Blocker(f"{name} is odd") for name in NAMES}).alerts()
+    alerts = start_sim({name: Blocker(f"{name} is odd") for name in NAMES}).alerts()
     assert len(alerts) == 11
     assert any(
         sentence.startswith("more names in zone example.org") and sentence.endswith("and 7 more")
@@ -102,206 +104,208 @@ def test_number_of_alerts_for_a_zone_is_limited() -> None:
 
 
 def test_alert_resolves_with_the_next_reading() -> None:
-    sim = started({NAMES[3]: INCLUDED})
+    sim = start_sim({NAMES[3]: INCLUDE_BLOCKER})
     sim.blockers = {}
     sim.command("sync")
     assert sim.alerts() == []
 
 
 def test_alert_resolves_as_soon_as_the_name_has_failed_over() -> None:
-    sim = started({NAMES[3]: INCLUDED})
+    sim = start_sim({NAMES[3]: INCLUDE_BLOCKER})
     sim.blockers = {}
-    sim.vote_all({pair(3)[0]: "down"})
+    sim.vote_all({ip_pair(3)[0]: "down"})
     sim.wait(3)
     assert len(sim.dns(NAMES[3])) == 1
     assert sim.alerts() == []
 
 
 def test_wrong_result_of_the_readiness_check_costs_only_one_more_read() -> None:
-    sim = started({NAMES[3]: INCLUDED})
-    sim.refuses = False
-    for address in pair(3):
+    sim = start_sim({NAMES[3]: INCLUDE_BLOCKER})
+    sim.refuses_writes = False
+    for address in ip_pair(3):
         sim.vote_all({address: "down"})
         sim.wait(5)
         sim.vote_all("up")
         sim.wait(5)
-    assert sim.attempts > 1
-    assert sim.readings == 2
+    assert sim.write_attempts > 1
+    assert sim.read_count == 2
 
 
 def test_alert_resolves_when_the_name_leaves_the_configuration() -> None:
-    sim = started({NAMES[0]: INCLUDED})
-    rest = replace(sim.settings, loadbalancers=sim.settings.loadbalancers[1:])
-    sim.feed(SettingsChanged(rest))
+    sim = start_sim({NAMES[0]: INCLUDE_BLOCKER})
+    new_settings = replace(sim.settings, loadbalancers=sim.settings.loadbalancers[1:])
+    sim.feed(SettingsChanged(new_settings))
     assert sim.alerts() == []
 
 
 def test_alert_ends_with_the_lease() -> None:
-    sim = started({NAMES[0]: INCLUDED})
+    sim = start_sim({NAMES[0]: INCLUDE_BLOCKER})
     sim.feed(LeaseChanged(None))
     assert sim.alerts() == []
 
 
 def test_failed_readiness_check_is_retried_sooner_only_if_reads_are_cheap() -> None:
-    cheap = started({NAMES[0]: INCLUDED}, capabilities=Capabilities(refused_s_max=10.0))
-    costly = started({NAMES[0]: INCLUDED})
-    for sim in (cheap, costly):
+    cheap_sim = start_sim(
+        {NAMES[0]: INCLUDE_BLOCKER}, capabilities=Capabilities(refused_s_max=10.0)
+    )
+    costly_sim = start_sim({NAMES[0]: INCLUDE_BLOCKER})
+    for sim in (cheap_sim, costly_sim):
         sim.blockers = {}
         sim.wait(60)
-    assert (cheap.alerts(), cheap.readings) == ([], 2)
-    assert (len(costly.alerts()), costly.readings) == (1, 1)
+    assert (cheap_sim.alerts(), cheap_sim.read_count) == ([], 2)
+    assert (len(costly_sim.alerts()), costly_sim.read_count) == (1, 1)
 
 
 @pytest.mark.parametrize(
-    "blocked", [NAMES[:1], NAMES[7:8], NAMES[:-1]], ids=["first", "one", "most"]
+    "blocked_names", [NAMES[:1], NAMES[7:8], NAMES[:-1]], ids=["first", "one", "most"]
 )
-def test_blocked_names_do_not_delay_the_others(blocked: list[str]) -> None:
-    sim = started(dict.fromkeys(blocked, INCLUDED))
+def test_blocked_names_do_not_delay_the_others(blocked_names: list[str]) -> None:
+    sim = start_sim(dict.fromkeys(blocked_names, INCLUDE_BLOCKER))
     sim.fail_one_endpoint_of_each()
     sim.wait(3)
-    assert sim.not_failed_over() == blocked
-    assert (len(sim.applied), sim.attempts) == (1, 2)
+    assert sim.names_not_failed_over() == blocked_names
+    assert (len(sim.applied_plans), sim.write_attempts) == (1, 2)
 
 
 def test_blocked_name_with_unknown_write_outcomes_does_not_delay_a_later_failover() -> None:
-    sim = started({NAMES[0]: INCLUDED})
+    sim = start_sim({NAMES[0]: INCLUDE_BLOCKER})
     sim.failure = Failure("unknown", "no signed response")
-    sim.vote_all({pair(0)[0]: "down"})
+    sim.vote_all({ip_pair(0)[0]: "down"})
     sim.wait(90)
     sim.fail_one_endpoint_of_each()
     sim.wait(1)
-    assert sim.not_failed_over() == NAMES[:1]
+    assert sim.names_not_failed_over() == NAMES[:1]
 
 
 def test_back_off_of_one_cause_does_not_delay_a_name_with_another() -> None:
-    sim = started({NAMES[0]: INCLUDED, NAMES[1]: Blocker("its key is denied")})
-    sim.vote_all({pair(0)[0]: "down"})
+    sim = start_sim({NAMES[0]: INCLUDE_BLOCKER, NAMES[1]: Blocker("its key is denied")})
+    sim.vote_all({ip_pair(0)[0]: "down"})
     sim.wait(3)
-    assert sim.attempts == 1
-    sim.refuses = False
-    sim.vote_all({pair(1)[0]: "down"})
+    assert sim.write_attempts == 1
+    sim.refuses_writes = False
+    sim.vote_all({ip_pair(1)[0]: "down"})
     sim.wait(3)
-    assert sim.dns(NAMES[1]) == (pair(1)[1],)
+    assert sim.dns(NAMES[1]) == (ip_pair(1)[1],)
 
 
 def test_new_address_family_is_probed_at_once() -> None:
     capabilities = Capabilities(probes_rrsets=True)
-    sim = ControllerSim(settings(balancer(NAMES[0], *pair(0)), capabilities=capabilities))
+    sim = ControllerSim(settings(balancer(NAMES[0], *ip_pair(0)), capabilities=capabilities))
     sim.start()
     sim.hold_reads = True
     sim.feed(SettingsChanged(replace(sim.settings, loadbalancers=(balancer(NAMES[0], "::1"),))))
-    (read,) = sim.reads_held
+    (read,) = sim.pending_reads
     assert read.configured == {RRsetKey(NAMES[0], "AAAA")}
 
 
 def test_test_write_changes_no_address_and_waits_for_the_end_of_a_pause() -> None:
-    sim = started({})
+    sim = start_sim({})
     assert sim.command("pause").ok
     sim.needs_test_write = True
     sim.command("sync")
     sim.wait(5)
-    assert (sim.attempts, sim.status.changes) == (0, ())
+    assert (sim.write_attempts, sim.status.changes) == (0, ())
     assert sim.command("resume").ok
     sim.wait(60)
-    (plan,) = sim.applied
+    (plan,) = sim.applied_plans
     assert [change.before == change.after for change in plan.changes] == [True]
     assert sim.status.changes == ()
 
 
 def test_names_with_the_same_blocker_share_one_back_off() -> None:
-    sim = started(dict.fromkeys(NAMES, INCLUDED))
+    sim = start_sim(dict.fromkeys(NAMES, INCLUDE_BLOCKER))
     sim.fail_one_endpoint_of_each()
     sim.wait(95)
-    assert 3 <= sim.attempts <= 5
+    assert 3 <= sim.write_attempts <= 5
 
 
 def test_withdrawals_go_out_as_soon_as_the_blocker_is_gone() -> None:
-    sim = started(dict.fromkeys(NAMES, INCLUDED))
+    sim = start_sim(dict.fromkeys(NAMES, INCLUDE_BLOCKER))
     sim.fail_one_endpoint_of_each()
     sim.wait(3)
     sim.blockers = {}
     sim.command("sync")
     sim.wait(1)
-    assert sim.not_failed_over() == []
+    assert sim.names_not_failed_over() == []
 
 
 def test_outdated_blocker_does_not_prevent_a_failover() -> None:
-    sim = started(dict.fromkeys(NAMES, INCLUDED))
-    sim.refuses = False
+    sim = start_sim(dict.fromkeys(NAMES, INCLUDE_BLOCKER))
+    sim.refuses_writes = False
     sim.fail_one_endpoint_of_each()
     sim.wait(3)
-    assert sim.not_failed_over() == []
-    assert sim.attempts == 2
+    assert sim.names_not_failed_over() == []
+    assert sim.write_attempts == 2
 
 
 def test_repair_that_waits_for_the_budget_does_not_delay_a_withdrawal() -> None:
     limits = CallLimits((RateLimit(20, 3600.0, writes_only=True),))
-    sim = started({NAMES[1]: INCLUDED}, capabilities=Capabilities(call_limits=limits))
-    sim.refuses = False
+    sim = start_sim({NAMES[1]: INCLUDE_BLOCKER}, capabilities=Capabilities(call_limits=limits))
+    sim.refuses_writes = False
     for _ in range(2):
-        sim.publish(NAMES[0], *pair(0), ttl=9)
+        sim.publish(NAMES[0], *ip_pair(0), ttl=9)
         sim.command("sync")
-    assert len(sim.applied) == 1
-    sim.vote_all({pair(1)[0]: "down"})
+    assert len(sim.applied_plans) == 1
+    sim.vote_all({ip_pair(1)[0]: "down"})
     sim.wait(3)
-    assert sim.dns(NAMES[1]) == (pair(1)[1],)
+    assert sim.dns(NAMES[1]) == (ip_pair(1)[1],)
 
 
 @pytest.mark.parametrize(("kind", "severity"), [("refused", "critical"), ("temporary", "warning")])
 def test_refused_marker_is_critical_at_once(kind: str, severity: str) -> None:
-    marked = Capabilities(marked=True)
-    sim = ControllerSim(settings(balancer(NAMES[0], *pair(0)), capabilities=marked))
-    sim.fail_fence.append(Failure(kind, "the marker was not written"))  # type: ignore[arg-type]
+    capabilities = Capabilities(marked=True)
+    sim = ControllerSim(settings(balancer(NAMES[0], *ip_pair(0)), capabilities=capabilities))
+    sim.fence_failures.append(Failure(kind, "the marker was not written"))  # type: ignore[arg-type]
     sim.start()
-    (row,) = [row for row in sim.status.attention if row.kind == "zone-error"]
-    assert row.severity == severity
+    (alert,) = [alert for alert in sim.status.attention if alert.kind == "zone-error"]
+    assert alert.severity == severity
 
 
-@pytest.mark.parametrize("step", ["fail_fence", "fail_read", "fail_write"])
+@pytest.mark.parametrize("step", ["fence_failures", "read_failures", "write_failures"])
 def test_zone_that_keeps_failing_is_critical_within_seconds(step: str) -> None:
-    marked = Capabilities(marked=True)
-    sim = ControllerSim(settings(balancer(NAMES[0], *pair(0)), capabilities=marked))
+    capabilities = Capabilities(marked=True)
+    sim = ControllerSim(settings(balancer(NAMES[0], *ip_pair(0)), capabilities=capabilities))
     getattr(sim, step).extend([Failure("temporary", "the signed copy is lagging")] * 100)
     sim.start()
     sim.vote_all("up")
     for wait_s, severity in [(5, "warning"), (15, "critical")]:
         sim.wait(wait_s)
-        (row,) = [row for row in sim.status.attention if row.kind == "zone-error"]
-        assert row.severity == severity
+        (alert,) = [alert for alert in sim.status.attention if alert.kind == "zone-error"]
+        assert alert.severity == severity
 
 
 @pytest.mark.parametrize("scope", [(), ("example.org",)], ids=["everything", "zone"])
 def test_marker_of_a_paused_zone_is_written_only_after_resume(scope: tuple[str, ...]) -> None:
-    sim = started({NAMES[0]: INCLUDED}, capabilities=Capabilities(marked=True))
+    sim = start_sim({NAMES[0]: INCLUDE_BLOCKER}, capabilities=Capabilities(marked=True))
     assert sim.command("pause", *scope).ok
     sim.feed(LeaseChanged(None))
     sim.feed(LeaseChanged(sim.lease(term=1)))
     sim.fail_one_endpoint_of_each()
     sim.wait(30)
-    assert (sim.fences, sim.attempts, len(sim.alerts())) == (1, 0, 1)
+    assert (sim.fence_count, sim.write_attempts, len(sim.alerts())) == (1, 0, 1)
     assert sim.command("resume", *scope).ok
     sim.wait(3)
-    assert (sim.fences, sim.not_failed_over()) == (2, NAMES[:1])
+    assert (sim.fence_count, sim.names_not_failed_over()) == (2, NAMES[:1])
 
 
 def test_provider_specific_alias_is_reported_once_and_not_called_a_cname() -> None:
     name = NAMES[0]
-    sim = Blocking(settings(balancer(name, *pair(0))), cnames={name: "elsewhere.example"})
+    sim = BlockingSim(settings(balancer(name, *ip_pair(0))), cnames={name: "elsewhere.example"})
     sim.blockers = {name: Blocker(f"{name} has a record of type ALIAS")}
     sim.start()
     sim.vote_all("up")
     sim.wait(5)
-    (alert,) = (one for one in sim.status.attention if one.severity == "critical")
+    (alert,) = (candidate for candidate in sim.status.attention if candidate.severity == "critical")
     assert alert.sentence == f"{name} cannot fail over: {name} has a record of type ALIAS"
     assert "CNAME" not in str(alert)
 
 
 def test_why_gives_the_current_zone_error_before_an_earlier_blocker() -> None:
-    sim = started({NAMES[3]: INCLUDED})
+    sim = start_sim({NAMES[3]: INCLUDE_BLOCKER})
     zone = replace(sim.status.zones["example.org"], error="the server is down")
     status = replace(sim.status, zones={"example.org": zone})
-    why = why_message(status, status.loadbalancers[NAMES[3]], sim.now)
-    assert why["blockers"] == ["the server is down", f"earlier, {INCLUDED}"]
+    explanation = why_message(status, status.loadbalancers[NAMES[3]], sim.now)
+    assert explanation["blockers"] == ["the server is down", f"earlier, {INCLUDE_BLOCKER}"]
 
 
 @pytest.mark.parametrize(
@@ -314,25 +318,25 @@ def test_why_gives_the_current_zone_error_before_an_earlier_blocker() -> None:
 def test_single_instance_logs_whether_it_updates_dns(
     options: dict[str, Any], expected: str
 ) -> None:
-    sim = ControllerSim(replace(settings(balancer(NAMES[0], *pair(0))), **options))
+    sim = ControllerSim(replace(settings(balancer(NAMES[0], *ip_pair(0))), **options))
     sim.start(lease=False)
     sim.feed(LeaseChanged(replace(sim.lease(), runs=frozenset({"n1"}))))
     assert [text for kind, text in sim.log if kind == "lease"] == [expected]
 
 
 def test_refused_write_of_a_blocked_name_is_grouped_under_its_readiness_alert() -> None:
-    sim = started({NAMES[3]: INCLUDED})
-    sim.vote_all({pair(3)[0]: "down"})
+    sim = start_sim({NAMES[3]: INCLUDE_BLOCKER})
+    sim.vote_all({ip_pair(3)[0]: "down"})
     sim.wait(5)
-    rows = link_to_root_causes(sim.status.attention, sim.status.zones)
-    (row,) = [row for row in rows if row.kind == "zone-error"]
-    assert row.part_of == NAMES[3]
-    assert row.next.startswith("fix the cause, then run dnslbctl sync")
+    alerts = link_to_root_causes(sim.status.attention, sim.status.zones)
+    (alert,) = [alert for alert in alerts if alert.kind == "zone-error"]
+    assert alert.part_of == NAMES[3]
+    assert alert.next.startswith("fix the cause, then run dnslbctl sync")
 
 
 def test_zone_error_has_the_next_step_that_came_with_the_refusal() -> None:
-    sim = started({})
+    sim = start_sim({})
     sim.refuse_writes(AdvisedFailure("refused", "it is taken", next_step="stop the other"))
-    sim.vote_all({pair(3)[0]: "down"})
+    sim.vote_all({ip_pair(3)[0]: "down"})
     sim.wait(5)
     assert [r.next for r in sim.status.attention if r.kind == "zone-error"] == ["stop the other"]

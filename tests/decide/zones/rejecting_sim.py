@@ -8,13 +8,13 @@ from tests.decide.controller_sim import ControllerSim
 
 
 class RejectingSim(ControllerSim):
-    """Refuses every plan that touches one of ``bad``, and counts its calls."""
+    """Refuses every plan that touches one of ``denylist``, and counts its calls."""
 
-    bad: tuple[str, ...] = ()
-    asked = 0
+    denylist: tuple[str, ...] = ()
+    refusals = 0
 
     def _write(self, plan: Plan) -> WriteEnded:
-        self.asked += 1
-        if not {change.key.name for change in plan.changes}.isdisjoint(self.bad):
+        self.refusals += 1
+        if not {change.key.name for change in plan.changes}.isdisjoint(self.denylist):
             return WriteEnded(WriteOutcome(plan, Failure("refused", "422 not a valid record")))
         return super()._write(plan)

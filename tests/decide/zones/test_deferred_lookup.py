@@ -18,11 +18,11 @@ class DeferredLookupSim(ControllerSim):
 
     waits_s: list[float]
 
-    def _carry_out(self, intent: Action) -> Iterable[Event]:
+    def _execute(self, intent: Action) -> Iterable[Event]:
         if isinstance(intent, FindZones) and self.waits_s:
             failure = Failure("temporary", "try again later", self.waits_s.pop(0))
             return [ZoneLookupEnded(name, failure) for name in intent.names]
-        return super()._carry_out(intent)
+        return super()._execute(intent)
 
 
 @pytest.mark.parametrize(

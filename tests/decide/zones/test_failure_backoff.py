@@ -13,7 +13,7 @@ WWW = "www.example.org"
 A, B = "192.0.2.1", "192.0.2.2"
 
 
-def published(*addresses: str) -> ControllerSim:
+def published_sim(*addresses: str) -> ControllerSim:
     sim = ControllerSim(settings(balancer(WWW, *addresses))).start()
     sim.vote_all("up")
     sim.wait(5)
@@ -23,31 +23,31 @@ def published(*addresses: str) -> ControllerSim:
 
 @pytest.mark.parametrize("kind", ["conflict", "temporary", "unknown", "refused"])
 def test_failing_writes_back_off_even_if_reads_succeed(kind: str) -> None:
-    sim = published(A, B)
+    sim = published_sim(A, B)
     sim.refuse_writes(Failure(kind, "no"))  # type: ignore[arg-type]
     sim.vote_all({A: "down"})
-    at_once = sim.refused
-    assert at_once <= 2
+    initial_refusals = sim.refused_writes
+    assert initial_refusals <= 2
     sim.wait(60)
-    assert 1 <= sim.refused - at_once <= 8
-    (row,) = [row for row in sim.status.attention if row.kind == "zone-error"]
-    assert f"failed {sim.refused} times" in row.next
+    assert 1 <= sim.refused_writes - initial_refusals <= 8
+    (alert,) = [alert for alert in sim.status.attention if alert.kind == "zone-error"]
+    assert f"failed {sim.refused_writes} times" in alert.next
     sim.wait(600)
-    longest_s = REFUSED_S_MAX if kind == "refused" else BACKOFF_S_MAX
-    assert sim.refused <= at_once + 8 + 600 / (longest_s / 2)
+    max_backoff_s = REFUSED_S_MAX if kind == "refused" else BACKOFF_S_MAX
+    assert sim.refused_writes <= initial_refusals + 8 + 600 / (max_backoff_s / 2)
     sim.refuse_writes(None)
-    sim.wait(longest_s)
+    sim.wait(max_backoff_s)
     assert sim.dns(WWW) == (B,)
     assert "zone-error" not in sim.kinds()
 
 
 @pytest.mark.parametrize("kind", ["conflict", "temporary", "unknown", "refused"])
-@pytest.mark.parametrize("late", [False, True])
-def test_write_failure_alert_resolves_when_the_lease_is_lost(kind: str, late: bool) -> None:
+@pytest.mark.parametrize("fails_late", [False, True])
+def test_write_failure_alert_resolves_when_the_lease_is_lost(kind: str, fails_late: bool) -> None:
     """This also holds for a write that fails after the lease is lost, as a cancelled one does."""
-    sim = published(A, B)
+    sim = published_sim(A, B)
     sim.refuse_writes(Failure(kind, "no"))  # type: ignore[arg-type]
-    sim.slow = late
+    sim.hold_writes = fails_late
     sim.vote_all({A: "down"})
     sim.wait(5)
     sim.feed(LeaseChanged(None))
@@ -58,8 +58,8 @@ def test_write_failure_alert_resolves_when_the_lease_is_lost(kind: str, late: bo
 
 def test_first_write_conflict_is_retried_immediately() -> None:
     """Another writer was faster, so the zone is read and planned again."""
-    sim = published(A, B)
-    sim.fail_write.append(Failure("conflict", "the RRset is not as it was read"))
+    sim = published_sim(A, B)
+    sim.write_failures.append(Failure("conflict", "the RRset is not as it was read"))
     sim.vote_all({A: "down"})
     assert sim.dns(WWW) == (B,)
     assert "zone-error" not in sim.kinds()
@@ -67,7 +67,7 @@ def test_first_write_conflict_is_retried_immediately() -> None:
 
 def test_reload_retries_a_failed_write_immediately() -> None:
     """The reload may have fixed the cause, such as a password or a policy."""
-    sim = published(A, B)
+    sim = published_sim(A, B)
     sim.refuse_writes(Failure("refused", "not authorised"))
     sim.vote_all({A: "down"})
     sim.wait(200)
@@ -79,7 +79,7 @@ def test_reload_retries_a_failed_write_immediately() -> None:
 
 
 def test_write_failure_alert_resolves_when_the_change_is_no_longer_needed() -> None:
-    sim = published(A, B)
+    sim = published_sim(A, B)
     sim.refuse_writes(Failure("refused", "not authorised"))
     sim.vote_all({A: "down"})
     sim.wait(5)
@@ -90,8 +90,8 @@ def test_write_failure_alert_resolves_when_the_change_is_no_longer_needed() -> N
 
 
 def test_write_retry_honors_retry_after() -> None:
-    sim = published(A, B)
-    sim.fail_write.append(Failure("temporary", "429 Too Many Requests", retry_after_s=120.0))
+    sim = published_sim(A, B)
+    sim.write_failures.append(Failure("temporary", "429 Too Many Requests", retry_after_s=120.0))
     sim.vote_all({A: "down"})
     sim.wait(119)
     assert sim.dns(WWW) == (A, B)
@@ -100,42 +100,42 @@ def test_write_retry_honors_retry_after() -> None:
 
 
 @pytest.mark.parametrize(
-    ("kind", "longest_s"),
+    ("kind", "max_backoff_s"),
     [("temporary", BACKOFF_S_MAX), ("unknown", BACKOFF_S_MAX), ("refused", REFUSED_S_MAX)],
 )
-def test_back_off_grows_and_is_bounded(kind: FailureKind, longest_s: float) -> None:
-    waits = [backoff_s(n, Failure(kind, "no", jitter=0.0)) for n in range(1, 2000)]
-    assert waits[0] > 0
-    assert waits == sorted(waits)
-    assert waits[-1] == longest_s / 2
-    assert backoff_s(2000, Failure(kind, "no", jitter=1.0)) == longest_s
+def test_back_off_grows_and_is_bounded(kind: FailureKind, max_backoff_s: float) -> None:
+    delays_s = [backoff_s(n, Failure(kind, "no", jitter=0.0)) for n in range(1, 2000)]
+    assert delays_s[0] > 0
+    assert delays_s == sorted(delays_s)
+    assert delays_s[-1] == max_backoff_s / 2
+    assert backoff_s(2000, Failure(kind, "no", jitter=1.0)) == max_backoff_s
     assert backoff_s(1, Failure(kind, "no", retry_after_s=900.0)) == 900.0
 
 
 def test_zone_read_from_an_older_lease_is_not_used_for_writes() -> None:
     """It may show the zone before the other writer's last change."""
-    sim = published(A, B)
+    sim = published_sim(A, B)
     sim.hold_reads = True
     sim.command("sync")
-    old = sim._read("example.org", frozenset({WWW}))
-    assert isinstance(old, ZoneReading)
+    stale_reading = sim._read("example.org", frozenset({WWW}))
+    assert isinstance(stale_reading, ZoneReading)
     sim.feed(LeaseChanged(None))
     sim.publish(WWW, B)
     sim.feed(LeaseChanged(sim.lease(term=2, nonce="n2")))
     sim.vote_all({A: "down"})
-    sim.slow = True
-    sim.finish_read(old)
-    assert not sim.waiting
+    sim.hold_writes = True
+    sim.finish_read(stale_reading)
+    assert not sim.queued_plans
     sim.finish_read()
-    assert not sim.waiting
+    assert not sim.queued_plans
     assert sim.status.loadbalancers[WWW].published == (B,)
 
 
 @pytest.mark.parametrize("kind", ["conflict", "temporary", "refused"])
 def test_failure_of_an_obsolete_write_raises_no_alert(kind: str) -> None:
     """The endpoint recovered while the write was in flight, and the zone is as desired."""
-    sim = published(A, B)
-    sim.slow = True
+    sim = published_sim(A, B)
+    sim.hold_writes = True
     sim.vote_all({A: "down"})
     sim.vote_all({A: "up"})
     sim.refuse_writes(Failure(kind, "no"))  # type: ignore[arg-type]
@@ -147,43 +147,43 @@ def test_failure_of_an_obsolete_write_raises_no_alert(kind: str) -> None:
 
 def test_obsolete_queued_plan_is_cancelled() -> None:
     """A slow provider need not apply an obsolete change only to undo it."""
-    sim = published(A, B)
-    sim.slow = True
+    sim = published_sim(A, B)
+    sim.hold_writes = True
     sim.vote_all({A: "down"})
-    assert len(sim.waiting) == 1
+    assert len(sim.queued_plans) == 1
     sim.vote_all({A: "up"})
     sim.wait(10)
-    assert sim.waiting == []
-    sim.slow = False
+    assert sim.queued_plans == []
+    sim.hold_writes = False
     sim.wait(60)
     assert sim.dns(WWW) == (A, B)
-    assert len(sim.applied) == 1
+    assert len(sim.applied_plans) == 1
     assert sim.kinds() == []
 
 
 def test_stale_zone_data_is_not_used_for_writes_while_the_zone_is_unreadable() -> None:
-    sim = published(A, B)
+    sim = published_sim(A, B)
     sim.refuse_reads("503")
     sim.wait(400)
     sim.vote_all({A: "down"})
     sim.wait(400)
-    assert len(sim.applied) == 1
+    assert len(sim.applied_plans) == 1
     sim.refuse_reads(None)
     sim.wait(BACKOFF_S_MAX)
     assert sim.dns(WWW) == (B,)
 
 
 def test_after_a_refusal_the_zone_is_read_again() -> None:
-    sim = published(A, B)
+    sim = published_sim(A, B)
     sim.hold_reads = True
-    sim.fail_write.append(Failure("refused", "422 not a valid record"))
+    sim.write_failures.append(Failure("refused", "422 not a valid record"))
     sim.vote_all({A: "down"})
-    assert len(sim.reads_held) == 1
+    assert len(sim.pending_reads) == 1
 
 
 def test_published_addresses_of_an_unread_name_are_unknown_not_empty() -> None:
     """Other names of its zone were read, which does not make this one empty."""
-    sim = published(A, B)
+    sim = published_sim(A, B)
     sim.hold_reads = True
     sim.settings = settings(balancer(WWW, A, B), balancer("api.example.org", "192.0.2.9"))
     sim.feed(SettingsChanged(sim.settings))

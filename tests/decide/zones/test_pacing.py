@@ -14,10 +14,10 @@ A, B, C, D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
 LIMITS = CallLimits((RateLimit(600, 300.0),), reads_per_write=4, calls_per_record=2)
 READ_CALLS = 5
 ZONES = tuple(f"zone{n}.example" for n in range(20))
-LAST = f"www.{ZONES[-1]}"
+LAST_NAME = f"www.{ZONES[-1]}"
 
 
-class Metered(ControllerSim):
+class MeteredSim(ControllerSim):
     """A provider that counts its calls, by the second."""
 
     def __post_init__(self) -> None:
@@ -26,22 +26,24 @@ class Metered(ControllerSim):
 
     def _read(self, zone: str, names: frozenset[str]) -> ZoneReading | Failure:
         self.calls[int(self.now.mono)] += READ_CALLS
-        found = super()._read(zone, names)
-        return found if isinstance(found, Failure) else replace(found, calls=READ_CALLS)
+        reading = super()._read(zone, names)
+        return reading if isinstance(reading, Failure) else replace(reading, calls=READ_CALLS)
 
     def _write(self, plan: Plan) -> WriteEnded:
         self.calls[int(self.now.mono)] += 4 * READ_CALLS + 4 * len(plan.changes)
         return super()._write(plan)
 
-    def busiest_window(self) -> int:
-        return max(sum(self.calls[at + s] for s in range(300)) for at in list(self.calls))
+    def peak_window_calls(self) -> int:
+        return max(sum(self.calls[start_s + s] for s in range(300)) for start_s in list(self.calls))
 
 
-def saturated(names: list[str]) -> Metered:
+def saturated_sim(names: list[str]) -> MeteredSim:
     """Return a simulation in which comparisons alone would exceed the limit several times."""
-    balancers = [balancer(name, *((C, D) if name == LAST else (A, B))) for name in names]
+    balancers = [balancer(name, *((C, D) if name == LAST_NAME else (A, B))) for name in names]
     capabilities = Capabilities(call_limits=LIMITS)
-    sim = Metered(settings(*balancers, capabilities=capabilities, download_interval_s=5.0), ZONES)
+    sim = MeteredSim(
+        settings(*balancers, capabilities=capabilities, download_interval_s=5.0), ZONES
+    )
     sim.start().vote_all("up")
     sim.wait(60)
     sim.calls.clear()
@@ -50,58 +52,58 @@ def saturated(names: list[str]) -> Metered:
 
 def test_every_zone_is_compared_and_repaired_within_half_of_the_limit() -> None:
     names = [f"www.{zone}" for zone in ZONES]
-    sim = saturated(names)
+    sim = saturated_sim(names)
     for name in names:
         sim.publish(name, *sim.dns(name), ttl=9)
     sim.wait(1800)
-    assert 150 < sim.busiest_window() <= 300
+    assert 150 < sim.peak_window_calls() <= 300
     assert all(ttl != 9 for ttl, _ in sim.records.values())
 
 
 def test_large_repair_is_spread_over_several_writes() -> None:
     names = [f"host{n}.{ZONES[0]}" for n in range(80)]
-    sim = saturated(names)
+    sim = saturated_sim(names)
     for name in names:
         sim.publish(name, A, B, ttl=9)
     sim.wait(1800)
-    assert sim.busiest_window() <= 300
+    assert sim.peak_window_calls() <= 300
     assert all(ttl != 9 for ttl, _ in sim.records.values())
 
 
 def test_withdrawal_does_not_wait_for_the_budget_even_after_a_conflict() -> None:
-    sim = saturated([f"www.{zone}" for zone in ZONES])
-    sim.publish(LAST, C, D, ttl=9)
+    sim = saturated_sim([f"www.{zone}" for zone in ZONES])
+    sim.publish(LAST_NAME, C, D, ttl=9)
     sim.vote_all({C: "down"})
     sim.wait(3)
-    assert sim.dns(LAST) == (D,)
+    assert sim.dns(LAST_NAME) == (D,)
 
 
 def test_failed_comparisons_are_paced_until_a_withdrawal_needs_the_zone() -> None:
-    sim = saturated([f"www.{zone}" for zone in ZONES])
+    sim = saturated_sim([f"www.{zone}" for zone in ZONES])
     sim.refuse_reads("HTTP 429")
     sim.wait(900)
-    assert sim.busiest_window() <= 300
+    assert sim.peak_window_calls() <= 300
     sim.refuse_reads(None)
     sim.vote_all({C: "down"})
     sim.wait(25)
-    assert sim.dns(LAST) == (D,)
+    assert sim.dns(LAST_NAME) == (D,)
 
 
 def test_emptied_name_is_restored_ahead_of_waiting_comparisons() -> None:
-    sim = saturated([f"www.{zone}" for zone in ZONES])
-    sim.publish(LAST)
+    sim = saturated_sim([f"www.{zone}" for zone in ZONES])
+    sim.publish(LAST_NAME)
     sim.feed(ZonesPossiblyChanged((ZONES[-1],)))
     sim.wait(8)
-    assert sim.dns(LAST) == (C, D)
+    assert sim.dns(LAST_NAME) == (C, D)
 
 
 def test_comparisons_leave_room_to_restore_a_name_under_a_daily_limit() -> None:
-    daily = Capabilities(call_limits=CallLimits((RateLimit(500, 86_400.0),)))
-    sim = Metered(settings(balancer(LAST, C, D), capabilities=daily), ZONES)
+    daily_limit = Capabilities(call_limits=CallLimits((RateLimit(500, 86_400.0),)))
+    sim = MeteredSim(settings(balancer(LAST_NAME, C, D), capabilities=daily_limit), ZONES)
     sim.start().vote_all("up")
     sim.wait(3600)
     for _ in range(3):
-        sim.publish(LAST)
+        sim.publish(LAST_NAME)
         sim.feed(ZonesPossiblyChanged((ZONES[-1],)))
         sim.wait(8)
-        assert sim.dns(LAST) == (C, D)
+        assert sim.dns(LAST_NAME) == (C, D)

@@ -15,21 +15,21 @@ def change(before: tuple[str, ...], after: tuple[str, ...]) -> Change:
     return Change(KEY, RRset(KEY, 60, before), RRset(KEY, 60, after), "a test", "health")
 
 
-def reduced(whole: Change, **refusals: int) -> tuple[str, ...]:
+def reduced_addresses(full_change: Change, **refusals: int) -> tuple[str, ...]:
     """Return the next part's addresses, for a name whose other IP version has enough."""
-    counts = Counter({{"B": B, "C": C}[label]: times for label, times in refusals.items()})
-    (part,) = reduce_changes([whole], counts, lambda changes: True)
-    assert part.after is not None
-    return part.after.values
+    counts = Counter({{"B": B, "C": C}[label]: count for label, count in refusals.items()})
+    (partial_change,) = reduce_changes([full_change], counts, lambda changes: True)
+    assert partial_change.after is not None
+    return partial_change.after.values
 
 
 def test_refused_addition_is_left_out_while_an_address_remains() -> None:
-    assert reduced(change((A, B), (B, C)), C=1) == (B,)
+    assert reduced_addresses(change((A, B), (B, C)), C=1) == (B,)
 
 
 def test_last_address_of_an_rrset_is_not_withdrawn_without_its_refused_replacement() -> None:
-    assert reduced(change((A,), (B,)), B=1) == (B,)
+    assert reduced_addresses(change((A,), (B,)), B=1) == (B,)
 
 
 def test_last_address_of_an_rrset_is_replaced_by_the_least_refused_one() -> None:
-    assert reduced(change((A,), (B, C)), B=2, C=1) == (C,)
+    assert reduced_addresses(change((A,), (B, C)), B=2, C=1) == (C,)

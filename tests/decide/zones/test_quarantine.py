@@ -16,128 +16,132 @@ from tests.decide.zones.rejecting_sim import RejectingSim
 NAMES = [f"w{i}.example.org" for i in range(5)]
 
 
-def pair(i: int) -> list[str]:
+def ip_pair(i: int) -> list[str]:
     return [f"192.0.2.{2 * i}", f"192.0.2.{2 * i + 1}"]
 
 
-def picky(*bad: str, kind: type[RejectingSim] = RejectingSim) -> RejectingSim:
-    sim = kind(settings(*[balancer(name, *pair(i)) for i, name in enumerate(NAMES)]))
+def rejecting_sim(*refused_names: str, kind: type[RejectingSim] = RejectingSim) -> RejectingSim:
+    sim = kind(settings(*[balancer(name, *ip_pair(i)) for i, name in enumerate(NAMES)]))
     sim.start()
     sim.vote_all("up")
     sim.wait(5)
-    sim.bad, sim.asked = bad, 0
+    sim.denylist, sim.refusals = refused_names, 0
     return sim
 
 
-def turn(sim: ControllerSim, vote: str) -> None:
+def vote_first_endpoints(sim: ControllerSim, vote: str) -> None:
     """Change the state of each name's first endpoint."""
-    sim.vote_all({pair(i)[0]: vote for i in range(5)})
+    sim.vote_all({ip_pair(i)[0]: vote for i in range(5)})
 
 
-def shown(sim: ControllerSim) -> list[int]:
+def published_counts(sim: ControllerSim) -> list[int]:
     return [len(sim.dns(name)) for name in NAMES]
 
 
-@pytest.mark.parametrize("bad", NAMES)
-def test_one_refused_name_does_not_hold_up_the_others(bad: str) -> None:
-    sim = picky(bad)
-    turn(sim, "down")
+@pytest.mark.parametrize("refused_name", NAMES)
+def test_one_refused_name_does_not_hold_up_the_others(refused_name: str) -> None:
+    sim = rejecting_sim(refused_name)
+    vote_first_endpoints(sim, "down")
     sim.wait(120)
-    assert shown(sim) == [2 if name == bad else 1 for name in NAMES]
-    (row,) = [row for row in sim.status.attention if row.kind == "zone-error"]
-    assert row.sentence.startswith(f"in zone example.org, dnslb cannot update {bad}: 422 not a")
-    assert sim.status.zones["example.org"].refused == (bad,)
-    turn(sim, "up")
+    assert published_counts(sim) == [2 if name == refused_name else 1 for name in NAMES]
+    (alert,) = [alert for alert in sim.status.attention if alert.kind == "zone-error"]
+    assert alert.sentence.startswith(
+        f"in zone example.org, dnslb cannot update {refused_name}: 422 not a"
+    )
+    assert sim.status.zones["example.org"].refused == (refused_name,)
+    vote_first_endpoints(sim, "up")
     sim.wait(10)
-    assert shown(sim) == [2] * 5
+    assert published_counts(sim) == [2] * 5
     assert "zone-error" not in sim.kinds()
 
 
-@pytest.mark.parametrize("bad", [NAMES[:1], NAMES[1:3], NAMES[2:]])
-def test_accepted_names_fail_over_within_seconds_despite_refused_names(bad: list[str]) -> None:
+@pytest.mark.parametrize("refused_names", [NAMES[:1], NAMES[1:3], NAMES[2:]])
+def test_accepted_names_fail_over_within_seconds_despite_refused_names(
+    refused_names: list[str],
+) -> None:
     """With other providers than BIND, a refusal would delay the failover by half a minute."""
-    sim = picky(*bad)
-    turn(sim, "down")
+    sim = rejecting_sim(*refused_names)
+    vote_first_endpoints(sim, "down")
     sim.wait(5)
-    assert shown(sim) == [2 if name in bad else 1 for name in NAMES]
+    assert published_counts(sim) == [2 if name in refused_names else 1 for name in NAMES]
 
 
 def test_one_refused_name_among_many_is_isolated_by_bisection() -> None:
     names = [f"w{i}.example.org" for i in range(250)]
     sim = RejectingSim(settings(*[balancer(name, "192.0.2.1") for name in names]))
-    sim.bad = (names[170],)
+    sim.denylist = (names[170],)
     sim.start()
     sim.vote_all("up")
     sim.wait(60)
     assert [name for name in names if not sim.dns(name)] == [names[170]]
-    assert sim.asked <= 21
+    assert sim.refusals <= 21
 
 
 def test_other_names_change_immediately_while_one_is_quarantined() -> None:
-    sim = picky(NAMES[0])
-    turn(sim, "down")
+    sim = rejecting_sim(NAMES[0])
+    vote_first_endpoints(sim, "down")
     sim.wait(300)
     for i in (1, 2, 3, 4):
-        sim.vote_all({pair(i)[0]: "up"})
+        sim.vote_all({ip_pair(i)[0]: "up"})
         sim.wait(60)
         assert len(sim.dns(NAMES[i])) == 2
-        sim.vote_all({pair(i)[0]: "down"})
+        sim.vote_all({ip_pair(i)[0]: "down"})
         assert len(sim.dns(NAMES[i])) == 1
 
 
 def test_retries_back_off_when_all_names_are_refused() -> None:
     """Wrong credentials are not the fault of a name: no storm of single tries."""
-    sim = picky(*NAMES)
-    turn(sim, "down")
-    assert sim.asked <= 2 * len(NAMES) - 1  # each withdrawal is isolated once
+    sim = rejecting_sim(*NAMES)
+    vote_first_endpoints(sim, "down")
+    assert sim.refusals <= 2 * len(NAMES) - 1  # each withdrawal is isolated once
     sim.wait(1800)
-    assert sim.asked <= 75
-    sim.asked = 0
+    assert sim.refusals <= 75
+    sim.refusals = 0
     sim.wait(1800)
-    assert sim.asked <= 45
-    sim.bad = ()
+    assert sim.refusals <= 45
+    sim.denylist = ()
     sim.wait(600)
-    assert shown(sim) == [1] * 5
+    assert published_counts(sim) == [1] * 5
     assert "zone-error" not in sim.kinds()
 
 
 def test_sync_retries_a_refused_name_immediately() -> None:
-    sim = picky(NAMES[2])
-    turn(sim, "down")
+    sim = rejecting_sim(NAMES[2])
+    vote_first_endpoints(sim, "down")
     sim.wait(120)
     assert len(sim.dns(NAMES[2])) == 2
-    sim.bad = ()
+    sim.denylist = ()
     assert sim.command("sync").ok
-    assert shown(sim) == [1] * 5
+    assert published_counts(sim) == [1] * 5
     assert "zone-error" not in sim.kinds()
 
 
 def test_two_refused_names_stay_quarantined_until_they_are_accepted() -> None:
-    sim = picky(NAMES[1], NAMES[3])
-    turn(sim, "down")
+    sim = rejecting_sim(NAMES[1], NAMES[3])
+    vote_first_endpoints(sim, "down")
     sim.wait(400)
-    assert shown(sim) == [1, 2, 1, 2, 1]
-    sim.bad = ()
+    assert published_counts(sim) == [1, 2, 1, 2, 1]
+    sim.denylist = ()
     sim.wait(700)
-    assert shown(sim) == [1] * 5
+    assert published_counts(sim) == [1] * 5
 
 
-class Cheap(RejectingSim):
+class CheapCallsSim(RejectingSim):
     """A provider whose calls are cheap, as BIND's are."""
 
     def _write(self, plan: Plan) -> WriteEnded:
-        ended = super()._write(plan)
-        result = ended.outcome.result
+        write_ended = super()._write(plan)
+        result = write_ended.outcome.result
         if not isinstance(result, Failure):
-            return ended
+            return write_ended
         return WriteEnded(WriteOutcome(plan, replace(result, refused_s_max=10.0)))
 
 
-def failures_said(sim: ControllerSim) -> list[str]:
+def logged_failures(sim: ControllerSim) -> list[str]:
     return [message for kind, message in sim.log if kind == "write-failed"]
 
 
-def failed(sim: ControllerSim) -> list[str]:
+def failed_changes(sim: ControllerSim) -> list[str]:
     """Changes that DNS lacks since they were refused; each was tried many times."""
     return [change.id for change in sim.status.changes if change.state == "failed"]
 
@@ -147,138 +151,140 @@ def test_refused_names_are_retried_within_seconds_if_provider_calls_are_cheap(
     count: int,
 ) -> None:
     """No event shows that a zone was thawed, or that the server's policy changed."""
-    sim = picky(*NAMES[:count], kind=Cheap)
-    turn(sim, "down")
+    sim = rejecting_sim(*NAMES[:count], kind=CheapCallsSim)
+    vote_first_endpoints(sim, "down")
     sim.wait(300)
-    sim.asked, said = 0, len(failures_said(sim))
+    sim.refusals, logged_count = 0, len(logged_failures(sim))
     sim.wait(300)
-    assert len(failures_said(sim)) <= said + 2
-    assert 30 <= sim.asked <= 65
-    assert len(failed(sim)) == len(set(failed(sim))) == count
-    sim.bad = ()
+    assert len(logged_failures(sim)) <= logged_count + 2
+    assert 30 <= sim.refusals <= 65
+    assert len(failed_changes(sim)) == len(set(failed_changes(sim))) == count
+    sim.denylist = ()
     sim.wait(11)
-    assert shown(sim) == [1] * 5
-    assert not failed(sim)
+    assert published_counts(sim) == [1] * 5
+    assert not failed_changes(sim)
     assert "zone-error" not in sim.kinds()
 
 
 def test_every_refused_name_is_eventually_retried() -> None:
-    sim = picky(*NAMES, kind=Cheap)
-    turn(sim, "down")
+    sim = rejecting_sim(*NAMES, kind=CheapCallsSim)
+    vote_first_endpoints(sim, "down")
     sim.wait(900)
-    sim.bad = tuple(NAMES[:4])
+    sim.denylist = tuple(NAMES[:4])
     sim.wait(60)
-    assert shown(sim) == [2, 2, 2, 2, 1]
+    assert published_counts(sim) == [2, 2, 2, 2, 1]
 
 
-class OneFamily(RejectingSim):
-    """Accepts no record of type ``family``, as with an `update-policy` that lacks it."""
+class FamilyRejectingSim(RejectingSim):
+    """Accepts no record of type ``refused_rtype``, as with an `update-policy` that lacks it."""
 
-    family = "AAAA"
+    refused_rtype = "AAAA"
 
     def _write(self, plan: Plan) -> WriteEnded:
-        if any(change.key.rtype == self.family for change in plan.changes):
-            self.asked += 1
+        if any(change.key.rtype == self.refused_rtype for change in plan.changes):
+            self.refusals += 1
             failure = Failure("refused", "REFUSED", refused_s_max=10.0)
             return WriteEnded(WriteOutcome(plan, failure))
         return super()._write(plan)
 
 
-@pytest.mark.parametrize("others", [0, 3])
-def test_a_family_that_is_refused_does_not_hold_up_the_other(others: int) -> None:
+@pytest.mark.parametrize("other_count", [0, 3])
+def test_a_family_that_is_refused_does_not_hold_up_the_other(other_count: int) -> None:
     """IPv6 is added to a name, and the server accepts only A records from us."""
-    name, (first, second) = NAMES[0], pair(0)
-    more = [balancer(NAMES[i], *pair(i)) for i in range(1, others + 1)]
-    sim = OneFamily(settings(balancer(name, first, second), *more)).start()
+    name, (first_ip, second_ip) = NAMES[0], ip_pair(0)
+    other_lbs = [balancer(NAMES[i], *ip_pair(i)) for i in range(1, other_count + 1)]
+    sim = FamilyRejectingSim(settings(balancer(name, first_ip, second_ip), *other_lbs)).start()
     sim.vote_all("up")
     sim.wait(5)
-    sim.settings = settings(balancer(name, first, second, "2001:db8::1"), *more)
+    sim.settings = settings(balancer(name, first_ip, second_ip, "2001:db8::1"), *other_lbs)
     sim.feed(SettingsChanged(sim.settings))
     sim.vote_all("up")
     sim.wait(60)
-    assert sim.dns(name) == (first, second)
-    sim.vote_all({first: "down"})
+    assert sim.dns(name) == (first_ip, second_ip)
+    sim.vote_all({first_ip: "down"})
     sim.wait(2)
-    assert sim.dns(name) == (second,)
-    sim.vote_all({first: "up"})
+    assert sim.dns(name) == (second_ip,)
+    sim.vote_all({first_ip: "up"})
     sim.wait(60)
-    assert sim.dns(name) == (first, second)
+    assert sim.dns(name) == (first_ip, second_ip)
     assert "zone-error" in sim.kinds()
-    sim.asked = 0
+    sim.refusals = 0
     sim.wait(900)
-    assert sim.asked <= 200
+    assert sim.refusals <= 200
 
 
 def test_a_name_keeps_its_only_family_while_the_other_is_refused() -> None:
-    name, (first, _) = NAMES[0], pair(0)
-    sim = OneFamily(settings(balancer(name, first))).start()
+    name, (first_ip, _) = NAMES[0], ip_pair(0)
+    sim = FamilyRejectingSim(settings(balancer(name, first_ip))).start()
     sim.vote_all("up")
     sim.wait(5)
-    sim.settings = settings(balancer(name, first, "2001:db8::1"))
+    sim.settings = settings(balancer(name, first_ip, "2001:db8::1"))
     sim.feed(SettingsChanged(sim.settings))
     sim.vote_all("up")
     sim.wait(5)
-    sim.vote_all({first: "down"})
+    sim.vote_all({first_ip: "down"})
     sim.wait(600)
-    assert sim.dns(name) == (first,)
+    assert sim.dns(name) == (first_ip,)
 
 
 def test_refusal_of_both_address_families_causes_no_retry_storm() -> None:
     """A frozen zone: each try costs, and none helps."""
-    both = [balancer(name, *pair(i), f"2001:db8::{i}") for i, name in enumerate(NAMES)]
-    sim = RejectingSim(settings(*both))
-    sim.bad = tuple(NAMES)
+    dual_stack_lbs = [balancer(name, *ip_pair(i), f"2001:db8::{i}") for i, name in enumerate(NAMES)]
+    sim = RejectingSim(settings(*dual_stack_lbs))
+    sim.denylist = tuple(NAMES)
     sim.start()
     sim.vote_all("up")
     sim.wait(5)
-    assert sim.asked <= 16  # The search for an accepted name slows down as it fails.
+    assert sim.refusals <= 16  # The search for an accepted name slows down as it fails.
     assert "zone-error" in sim.kinds()
     sim.wait(1200)
-    assert sim.asked <= 95
-    sim.bad = ()
+    assert sim.refusals <= 95
+    sim.denylist = ()
     sim.wait(600)
-    assert shown(sim) == [2] * 5
+    assert published_counts(sim) == [2] * 5
 
 
 def test_a_family_that_is_refused_for_many_names_prevents_no_failover() -> None:
     """Each name gets IPv6, and all share the endpoint that fails."""
     names = [f"w{i}.example.org" for i in range(50)]
-    shared = ("192.0.2.1", "192.0.2.2")
-    sim = OneFamily(settings(*[balancer(name, *shared) for name in names])).start()
+    shared_ips = ("192.0.2.1", "192.0.2.2")
+    sim = FamilyRejectingSim(settings(*[balancer(name, *shared_ips) for name in names])).start()
     sim.vote_all("up")
     sim.wait(5)
-    sim.settings = settings(*[balancer(name, *shared, "2001:db8::1") for name in names])
+    sim.settings = settings(*[balancer(name, *shared_ips, "2001:db8::1") for name in names])
     sim.feed(SettingsChanged(sim.settings))
     sim.vote_all("up")
     sim.wait(60)
-    sim.vote_all({shared[0]: "down"})
+    sim.vote_all({shared_ips[0]: "down"})
     sim.wait(15)  # a refusal delays the whole zone for up to 10 s
-    assert {sim.dns(name) for name in names} == {shared[1:]}
+    assert {sim.dns(name) for name in names} == {shared_ips[1:]}
 
 
 A, B, C, D, E = (f"198.51.100.{i}" for i in range(1, 6))
 WWW = NAMES[0]
 
 
-class RefusesAddresses(RejectingSim):
+class AddressRejectingSim(RejectingSim):
     """Refuses every plan that adds one of the ``bad`` addresses, and never sees an empty RRset."""
 
     def _write(self, plan: Plan) -> WriteEnded:
         assert all(change.after for change in plan.changes)
-        if any(one in self.bad for change in plan.changes for one in change.added):
-            self.asked += 1
+        if any(address in self.denylist for change in plan.changes for address in change.added):
+            self.refusals += 1
             return WriteEnded(WriteOutcome(plan, Failure("refused", "address not allowed")))
         return super()._write(plan)
 
 
-def refusing(bad: tuple[str, ...], *lbs: LoadBalancer, **published: Sequence[str]) -> RejectingSim:
-    """Start with the ``published`` addresses in DNS, by first label, and all endpoints up."""
+def refusing_sim(
+    denylist: tuple[str, ...], *lbs: LoadBalancer, **initial_ips: Sequence[str]
+) -> RejectingSim:
+    """Start with the ``initial_ips`` addresses in DNS, by first label, and all endpoints up."""
     records = {
         RRsetKey(f"{label}.example.org", "A"): (60, tuple(values))
-        for label, values in published.items()
+        for label, values in initial_ips.items()
     }
-    sim = RefusesAddresses(settings(*lbs, adopt_existing=True), records=records)
-    sim.bad = bad
+    sim = AddressRejectingSim(settings(*lbs, adopt_existing=True), records=records)
+    sim.denylist = denylist
     sim.start()
     sim.vote_all("up")
     return sim
@@ -290,71 +296,73 @@ def standby(address: str) -> Endpoint:
 
 @pytest.mark.parametrize("after_s", [0, 5, 900])
 def test_withdrawal_and_recovery_do_not_wait_for_a_refused_addition(after_s: float) -> None:
-    sim = refusing((C,), balancer(WWW, A, B, C), w0=(A, B))
+    sim = refusing_sim((C,), balancer(WWW, A, B, C), w0=(A, B))
     sim.wait(after_s)
     sim.vote_all({A: "down"})
     sim.wait(3)
     assert sim.dns(WWW) == (B,)
-    applied = [message for kind, message in sim.log if kind == "applied"]
-    assert f"withdraws {A}" in applied[-1]
-    assert "adds" not in applied[-1]
+    applied_logs = [message for kind, message in sim.log if kind == "applied"]
+    assert f"withdraws {A}" in applied_logs[-1]
+    assert "adds" not in applied_logs[-1]
     assert "zone-error" in sim.kinds()
     sim.vote_all({A: "up"})
     sim.wait(330)
     assert sim.dns(WWW) == (A, B)
-    sim.bad = ()
+    sim.denylist = ()
     sim.wait(330)
     assert sim.dns(WWW) == (A, B, C)
     assert "zone-error" not in sim.kinds()
 
 
 def test_refused_addition_never_empties_a_name() -> None:
-    sim = refusing((B,), balancer(WWW, A, standby(B)), w0=(A,))
+    sim = refusing_sim((B,), balancer(WWW, A, standby(B)), w0=(A,))
     sim.vote_all({A: "down"})
     sim.wait(1800)
     assert sim.dns(WWW) == (A,)
-    assert sim.asked <= 15
+    assert sim.refusals <= 15
 
 
-@pytest.mark.parametrize("good", [B, C, D, E])
-def test_failover_finds_the_one_standby_that_the_provider_accepts(good: str) -> None:
-    bad = tuple(one for one in (B, C, D, E) if one != good)
-    sim = refusing(bad, balancer(WWW, A, *map(standby, (B, C, D, E))), w0=(A,))
+@pytest.mark.parametrize("accepted_ip", [B, C, D, E])
+def test_failover_finds_the_one_standby_that_the_provider_accepts(accepted_ip: str) -> None:
+    refused_ips = tuple(ip for ip in (B, C, D, E) if ip != accepted_ip)
+    sim = refusing_sim(refused_ips, balancer(WWW, A, *map(standby, (B, C, D, E))), w0=(A,))
     sim.vote_all({A: "down"})
     sim.wait(8)
-    assert sim.dns(WWW) == (good,)
+    assert sim.dns(WWW) == (accepted_ip,)
 
 
 def test_partial_change_respects_min_published() -> None:
-    sim = refusing((C,), balancer(WWW, A, B, C, min_published=2), w0=(A, B))
+    sim = refusing_sim((C,), balancer(WWW, A, B, C, min_published=2), w0=(A, B))
     sim.vote_all({A: "down"})
     sim.wait(120)
     assert sim.dns(WWW) == (A, B)
 
 
 def test_withdrawal_does_not_wait_for_refused_additions_at_other_names() -> None:
-    others = [balancer(name, B, C) for name in NAMES[1:3]]
-    sim = refusing((C,), balancer(WWW, A, B), *others, w0=(A, B), w1=(B,), w2=(B,))
+    other_lbs = [balancer(name, B, C) for name in NAMES[1:3]]
+    sim = refusing_sim((C,), balancer(WWW, A, B), *other_lbs, w0=(A, B), w1=(B,), w2=(B,))
     sim.wait(3)
     assert sim.status.zones["example.org"].refused == tuple(NAMES[1:3])
     sim.vote_all({A: "down"})
     assert sim.dns(WWW) == (B,)
 
 
-@pytest.mark.parametrize("good", NAMES)
-def test_only_accepted_withdrawal_does_not_wait_for_the_refused_ones(good: str) -> None:
-    sim = picky(*(name for name in NAMES if name != good))
-    turn(sim, "down")
+@pytest.mark.parametrize("accepted_name", NAMES)
+def test_only_accepted_withdrawal_does_not_wait_for_the_refused_ones(accepted_name: str) -> None:
+    sim = rejecting_sim(*(name for name in NAMES if name != accepted_name))
+    vote_first_endpoints(sim, "down")
     sim.wait(10)
-    assert shown(sim) == [1 if name == good else 2 for name in NAMES]
+    assert published_counts(sim) == [1 if name == accepted_name else 2 for name in NAMES]
 
 
-@pytest.mark.parametrize(("writes", "reads"), [(1, 0), (2, 0), (1, 1)])
-def test_withdrawal_is_retried_promptly_after_a_brief_refusal(writes: int, reads: int) -> None:
-    sim = picky()
-    sim.fail_write.extend([Failure("refused", "HTTP 403")] * writes)
-    sim.fail_read.extend([Failure("refused", "HTTP 403")] * reads)
-    sim.vote_all({pair(0)[0]: "down"})
+@pytest.mark.parametrize(("failed_writes", "failed_reads"), [(1, 0), (2, 0), (1, 1)])
+def test_withdrawal_is_retried_promptly_after_a_brief_refusal(
+    failed_writes: int, failed_reads: int
+) -> None:
+    sim = rejecting_sim()
+    sim.write_failures.extend([Failure("refused", "HTTP 403")] * failed_writes)
+    sim.read_failures.extend([Failure("refused", "HTTP 403")] * failed_reads)
+    sim.vote_all({ip_pair(0)[0]: "down"})
     sim.wait(6)
-    assert shown(sim) == [1, 2, 2, 2, 2]
+    assert published_counts(sim) == [1, 2, 2, 2, 2]
     assert "zone-error" not in sim.kinds()

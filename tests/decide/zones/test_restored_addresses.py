@@ -22,9 +22,9 @@ A, B, V6 = "192.0.2.1", "192.0.2.2", "2001:db8::1"
 
 
 class Provider(ControllerSim):
-    """A simulation that records its reads. Names in ``proxied`` are behind the provider's proxy."""
+    """A simulation that records its reads. Names in ``proxied_names`` are behind the provider's proxy."""
 
-    proxied: frozenset[str] = frozenset()
+    proxied_names: frozenset[str] = frozenset()
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -32,11 +32,11 @@ class Provider(ControllerSim):
 
     def _read(self, zone: str, names: frozenset[str]) -> ZoneReading | Failure:
         self.reads.append(zone)
-        found = super()._read(zone, names)
-        assert isinstance(found, ZoneReading)
-        return replace(found, calls=1, proxied=self.proxied)
+        reading = super()._read(zone, names)
+        assert isinstance(reading, ZoneReading)
+        return replace(reading, calls=1, proxied=self.proxied_names)
 
-    def fail(self, address: str) -> Provider:
+    def start_and_fail(self, address: str) -> Provider:
         """Start with healthy addresses, and then withdraw ``address``."""
         self.start().vote_all("up")
         self.wait(70)
@@ -45,13 +45,13 @@ class Provider(ControllerSim):
         return self
 
     def confirm_at_name_servers(self) -> None:
-        seen = tuple(ConfirmedRRset(one, 0.0) for one in self.expected[ZONE].values())
-        self.feed(PublicationChecked(VerificationReport(ZONE, seen=seen)))
+        confirmations = tuple(ConfirmedRRset(rrset, 0.0) for rrset in self.expected[ZONE].values())
+        self.feed(PublicationChecked(VerificationReport(ZONE, seen=confirmations)))
 
 
 @pytest.mark.parametrize("is_drained", [False, True])
 def test_restored_address_is_withdrawn_again(is_drained: bool) -> None:
-    sim = Provider(settings(balancer(WWW, A, B))).fail(B)
+    sim = Provider(settings(balancer(WWW, A, B))).start_and_fail(B)
     if is_drained:
         assert sim.command("drain", B).ok
     for _ in range(5):
@@ -61,33 +61,33 @@ def test_restored_address_is_withdrawn_again(is_drained: bool) -> None:
 
 
 def test_restored_rrset_that_dnslb_had_deleted_is_unmanaged_and_raises_a_critical_alert() -> None:
-    sim = Provider(settings(balancer(WWW, A, V6))).fail(V6)
+    sim = Provider(settings(balancer(WWW, A, V6))).start_and_fail(V6)
     sim.publish(WWW, V6, rtype="AAAA")
     sim.wait(50.1)
     assert {"failover-blocked", "held-first-contact"} <= set(sim.kinds())
 
 
 def test_restored_address_that_cannot_be_withdrawn_raises_a_critical_alert() -> None:
-    sim = Provider(settings(balancer(WWW, A, B))).fail(B)
+    sim = Provider(settings(balancer(WWW, A, B))).start_and_fail(B)
     sim.publish(WWW, A, B)
-    sim.slow = True
+    sim.hold_writes = True
     sim.wait(50.1)
     assert "failover-blocked" in sim.kinds()
 
 
-@pytest.mark.parametrize("end", ["recovery", "removal"])
-def test_one_read_covers_a_zones_names_until_no_address_is_down(end: str) -> None:
-    other = balancer("www.example.net", A)
+@pytest.mark.parametrize("resolution", ["recovery", "removal"])
+def test_one_read_covers_a_zones_names_until_no_address_is_down(resolution: str) -> None:
+    other_lb = balancer("www.example.net", A)
     lbs = [balancer(f"n{i}.{ZONE}", A, B) for i in range(5)]
-    sim = Provider(settings(other, *lbs), (ZONE, "example.net")).fail(B)
+    sim = Provider(settings(other_lb, *lbs), (ZONE, "example.net")).start_and_fail(B)
     sim.wait(19)
     assert sim.reads == []
     sim.wait(42)
     assert sim.reads == [ZONE] * 3
-    if end == "recovery":
+    if resolution == "recovery":
         sim.vote_all("up")
     else:
-        sim.feed(SettingsChanged(settings(other, balancer(WWW, A))))
+        sim.feed(SettingsChanged(settings(other_lb, balancer(WWW, A))))
     sim.reads.clear()
     sim.wait(150)
     assert sim.reads == []
@@ -95,7 +95,7 @@ def test_one_read_covers_a_zones_names_until_no_address_is_down(end: str) -> Non
 
 @pytest.mark.parametrize("down_s", [5, 3600])
 def test_failed_address_is_watched_for_ten_minutes_after_its_removal(down_s: int) -> None:
-    sim = Provider(settings(balancer(WWW, A, B))).fail(B)
+    sim = Provider(settings(balancer(WWW, A, B))).start_and_fail(B)
     sim.wait(down_s)
     sim.feed(SettingsChanged(settings(balancer(WWW, A))))
     for _ in range(29):  # Unlike the repair of another edit, this one never backs off.
@@ -109,10 +109,10 @@ def test_failed_address_is_watched_for_ten_minutes_after_its_removal(down_s: int
 
 
 def test_removed_address_is_watched_after_a_restart() -> None:
-    before = Provider(settings(balancer(WWW, A, B))).fail(B)
-    before.wait(5)
-    sim = Provider(settings(balancer(WWW, A)), records=before.records, state=before.state)
-    sim.now = before.now
+    old_sim = Provider(settings(balancer(WWW, A, B))).start_and_fail(B)
+    old_sim.wait(5)
+    sim = Provider(settings(balancer(WWW, A)), records=old_sim.records, state=old_sim.state)
+    sim.now = old_sim.now
     sim.start().vote_all("up")
     sim.wait(500)
     sim.publish(WWW, A, B)
@@ -121,7 +121,7 @@ def test_removed_address_is_watched_after_a_restart() -> None:
 
 
 def test_zone_is_left_to_the_verifier_while_its_name_servers_respond() -> None:
-    sim = Provider(settings(balancer(WWW, A, B), unverified=None)).fail(B)
+    sim = Provider(settings(balancer(WWW, A, B), unverified=None)).start_and_fail(B)
     sim.wait(21)
     assert sim.reads == [ZONE], "the name servers have not confirmed the withdrawal"
     sim.confirm_at_name_servers()
@@ -134,7 +134,7 @@ def test_zone_is_left_to_the_verifier_while_its_name_servers_respond() -> None:
 
 def test_proxied_name_is_read_although_its_zone_is_verified() -> None:
     sim = Provider(settings(balancer(WWW, A, B), balancer(f"api.{ZONE}", A), unverified=None))
-    sim.proxied = frozenset({WWW})
+    sim.proxied_names = frozenset({WWW})
     sim.publish(WWW, A, B)
     sim.start().vote_all("up")
     sim.wait(5)
@@ -153,7 +153,7 @@ def test_reads_stay_within_half_of_the_rate_limit_and_delay_no_withdrawal() -> N
     zones = tuple(f"zone{n}.example" for n in range(8))
     lbs = [balancer(f"www.{zone}", A, B, V6) for zone in zones]
     limits = Capabilities(call_limits=CallLimits((RateLimit(30, 60.0),), 1, 1))
-    sim = Provider(settings(*lbs, capabilities=limits), zones).fail(B)
+    sim = Provider(settings(*lbs, capabilities=limits), zones).start_and_fail(B)
     sim.wait(300)
     assert len(sim.reads) <= 75
     assert min(map(sim.reads.count, zones)) > 300 / sim.settings.download_interval_s

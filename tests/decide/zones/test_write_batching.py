@@ -8,35 +8,35 @@ from dnslb.decide.zones.zone import ZoneState
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
 
-def pauses(upload_s, shortest_s, *waits_s):
+def write_pauses(upload_s, min_pause_s, *waits_s):
     """Return the pause after each write, which comes this long after the previous pause."""
-    zone, now, found = ZoneState("example.org"), 1000.0, []
+    zone, now, pauses_s = ZoneState("example.org"), 1000.0, []
     for wait_s in (0.0, *waits_s):
         now = max(now, zone.may_write_at(upload_s)) + wait_s
-        zone.note_write(shortest_s, now)
-        found.append(round(zone.may_write_at(upload_s) - now, 6))
-    return found
+        zone.note_write(min_pause_s, now)
+        pauses_s.append(round(zone.may_write_at(upload_s) - now, 6))
+    return pauses_s
 
 
 def test_write_interval_doubles_up_to_one_second_while_changes_continue():
-    assert pauses(None, 0.05, *[0.0] * 6) == [0.05, 0.1, 0.2, 0.4, 0.8, 1.0, 1.0]
+    assert write_pauses(None, 0.05, *[0.0] * 6) == [0.05, 0.1, 0.2, 0.4, 0.8, 1.0, 1.0]
 
 
 def test_write_interval_resets_after_an_idle_second():
-    assert pauses(None, 0.05, 0.0, 0.0, 1.5, 0.9) == [0.05, 0.1, 0.2, 0.05, 0.1]
+    assert write_pauses(None, 0.05, 0.0, 0.0, 1.5, 0.9) == [0.05, 0.1, 0.2, 0.05, 0.1]
 
 
 def test_provider_minimum_write_interval_always_applies():
-    assert pauses(None, 1.0, 0.0, 5.0) == [1.0, 1.0, 1.0]
+    assert write_pauses(None, 1.0, 0.0, 5.0) == [1.0, 1.0, 1.0]
 
 
 def test_rate_limited_provider_has_no_write_interval():
-    assert pauses(None, 0.0, 0.0, 0.0, 5.0) == [0.0] * 4
+    assert write_pauses(None, 0.0, 0.0, 0.0, 5.0) == [0.0] * 4
 
 
 @pytest.mark.parametrize("upload_s", [0.0, 60.0])
 def test_configured_write_interval_does_not_grow(upload_s):
-    assert pauses(upload_s, 0.05, 0.0, 0.0, 100.0) == [upload_s] * 4
+    assert write_pauses(upload_s, 0.05, 0.0, 0.0, 100.0) == [upload_s] * 4
 
 
 def test_zone_is_shown_as_blocked_only_while_a_change_is_pending():

@@ -21,101 +21,103 @@ from tests.decide.controller_sim import ControllerSim, balancer, settings
 COUNT = 100
 
 
-class Seeker(ControllerSim):
+class SlowLookupSim(ControllerSim):
     """A simulation in which zone lookups are slow."""
 
-    def find(self, seconds_each: float) -> list[Action]:
+    def finish_lookups(self, lookup_s: float) -> list[Action]:
         """Complete the initial zone lookups one by one."""
-        seen: list[Action] = []
-        for name in self.asked:
-            self.now = self.now.later(seconds_each)
-            seen += self.feed(ZoneLookupEnded(name, "example.org"))
-        return seen
+        actions: list[Action] = []
+        for name in self.pending_names:
+            self.now = self.now.later(lookup_s)
+            actions += self.feed(ZoneLookupEnded(name, "example.org"))
+        return actions
 
-    def _carry_out(self, intent: Action) -> Iterable[Event]:
+    def _execute(self, intent: Action) -> Iterable[Event]:
         if isinstance(intent, FindZones):
-            self.asked = intent.names
+            self.pending_names = intent.names
             return []
-        return super()._carry_out(intent)
+        return super()._execute(intent)
 
 
-def seeker() -> Seeker:
+def slow_lookup_sim() -> SlowLookupSim:
     names = [balancer(f"n{i}.example.org", "192.0.2.1", "192.0.2.2") for i in range(COUNT)]
-    sim = Seeker(settings(*names))
+    sim = SlowLookupSim(settings(*names))
     sim.start()
     sim.vote_all("up")
     return sim
 
 
-def reads_in(intents: list[Action]) -> list[ReadZone]:
-    return [intent for intent in intents if isinstance(intent, ReadZone)]
+def reads_in(actions: list[Action]) -> list[ReadZone]:
+    return [action for action in actions if isinstance(action, ReadZone)]
 
 
 def test_fast_zone_lookups_cause_one_zone_read() -> None:
-    sim = seeker()
-    (read,) = reads_in(sim.find(0.001))
+    sim = slow_lookup_sim()
+    (read,) = reads_in(sim.finish_lookups(0.001))
     assert len(read.names) == COUNT
     sim.wait(4)
-    assert all(sim.dns(name) for name in sim.asked)
+    assert all(sim.dns(name) for name in sim.pending_names)
 
 
 def test_slow_zone_lookups_cause_at_most_one_zone_read_per_second() -> None:
-    sim = seeker()
-    reads = reads_in(sim.find(0.02))
+    sim = slow_lookup_sim()
+    reads = reads_in(sim.finish_lookups(0.02))
     assert 2 <= len(reads) <= COUNT * 0.02 + 1
     assert len(reads[-1].names) == COUNT
 
 
 def test_stuck_zone_lookup_does_not_block_other_names() -> None:
-    sim = seeker()
-    last, sim.asked = sim.asked[-1], sim.asked[:-1]
-    assert reads_in(sim.find(0.001)) == []
+    sim = slow_lookup_sim()
+    stuck_name, sim.pending_names = sim.pending_names[-1], sim.pending_names[:-1]
+    assert reads_in(sim.finish_lookups(0.001)) == []
     sim.wait(6)
-    assert all(sim.dns(name) for name in sim.asked)
-    sim.feed(ZoneLookupEnded(last, Failure("temporary", "it took too long")))
-    assert sim.dns(last) == ()
+    assert all(sim.dns(name) for name in sim.pending_names)
+    sim.feed(ZoneLookupEnded(stuck_name, Failure("temporary", "it took too long")))
+    assert sim.dns(stuck_name) == ()
 
 
 def test_reread_after_a_conflict_does_not_wait_for_a_pending_zone_lookup() -> None:
-    sim = seeker()
-    last, sim.asked = sim.asked[-1], sim.asked[:-1]
-    sim.find(0.001)
+    sim = slow_lookup_sim()
+    pending_name, sim.pending_names = sim.pending_names[-1], sim.pending_names[:-1]
+    sim.finish_lookups(0.001)
     sim.wait(6)
-    sim.fail_write.append(Failure("conflict", "somebody was quicker"))
+    sim.write_failures.append(Failure("conflict", "somebody was quicker"))
     sim.vote_all({"192.0.2.2": "down"})
-    assert all(sim.dns(name) == ("192.0.2.1",) for name in sim.asked)
-    assert sim.dns(last) == ()
+    assert all(sim.dns(name) == ("192.0.2.1",) for name in sim.pending_names)
+    assert sim.dns(pending_name) == ()
 
 
 def test_former_leader_shows_the_records_written_by_the_new_leader() -> None:
     """It does not read; the others' writes reach it with the stored state."""
-    made = settings(balancer("www.example.org", "192.0.2.1", "192.0.2.2"))
-    other, this = ControllerSim(made).start(), ControllerSim(made).start()
+    config = settings(balancer("www.example.org", "192.0.2.1", "192.0.2.2"))
+    new_leader, old_leader = ControllerSim(config).start(), ControllerSim(config).start()
 
-    def shown() -> tuple[str, ...] | None:
-        return this.status.loadbalancers["www.example.org"].published
+    def reported_addresses() -> tuple[str, ...] | None:
+        return old_leader.status.loadbalancers["www.example.org"].published
 
-    for sim in (other, this):
+    for sim in (new_leader, old_leader):
         sim.vote_all("up")
         sim.wait(5)
-    assert shown() == ("192.0.2.1", "192.0.2.2")
-    this.feed(LeaseChanged(None))
-    assert shown() == ("192.0.2.1", "192.0.2.2")
-    other.vote_all({"192.0.2.1": "down"})
-    other.wait(5)
-    this.feed(StateLoaded(other.state, 0.0))
-    assert shown() == ("192.0.2.2",)
-    rows = this.status.loadbalancers["www.example.org"].endpoints
-    assert [row.published for row in rows] == [False, True]
-    this.feed(LeaseChanged(this.lease(term=2)))
-    this.wait(5)
-    assert shown() == ("192.0.2.1", "192.0.2.2"), "its own reading and writing count again"
+    assert reported_addresses() == ("192.0.2.1", "192.0.2.2")
+    old_leader.feed(LeaseChanged(None))
+    assert reported_addresses() == ("192.0.2.1", "192.0.2.2")
+    new_leader.vote_all({"192.0.2.1": "down"})
+    new_leader.wait(5)
+    old_leader.feed(StateLoaded(new_leader.state, 0.0))
+    assert reported_addresses() == ("192.0.2.2",)
+    endpoints = old_leader.status.loadbalancers["www.example.org"].endpoints
+    assert [view.published for view in endpoints] == [False, True]
+    old_leader.feed(LeaseChanged(old_leader.lease(term=2)))
+    old_leader.wait(5)
+    assert reported_addresses() == ("192.0.2.1", "192.0.2.2"), (
+        "its own reading and writing count again"
+    )
 
 
-def published(**options: object) -> ControllerSim:
+def published_sim(**options: object) -> ControllerSim:
     """Two addresses at one name, written a while ago."""
-    made = settings(balancer("www.example.org", "192.0.2.1", "192.0.2.2"), **options)
-    sim = ControllerSim(made).start()
+    config = settings(balancer("www.example.org", "192.0.2.1", "192.0.2.2"), **options)
+    sim = ControllerSim(config).start()
     sim.vote_all("up")
     sim.wait(5)
     assert sim.dns("www.example.org") == ("192.0.2.1", "192.0.2.2")
@@ -123,7 +125,7 @@ def published(**options: object) -> ControllerSim:
 
 
 def test_a_zone_that_the_provider_saw_change_is_read_at_once() -> None:
-    sim = published()
+    sim = published_sim()
     sim.publish("www.example.org", "192.0.2.66")
     sim.wait(30)
     assert sim.dns("www.example.org") == ("192.0.2.66",), "nobody has noticed yet"
@@ -132,19 +134,19 @@ def test_a_zone_that_the_provider_saw_change_is_read_at_once() -> None:
 
 
 def test_change_notification_during_a_zone_read_causes_one_more_read() -> None:
-    sim = published()
+    sim = published_sim()
     sim.hold_reads = True
     for _ in range(3):
         sim.feed(ZonesPossiblyChanged(("example.org",)))
-    assert len(sim.reads_held) == 1
+    assert len(sim.pending_reads) == 1
     sim.finish_read()
-    assert len(sim.reads_held) == 1
+    assert len(sim.pending_reads) == 1
     sim.finish_read()
-    assert sim.reads_held == []
+    assert sim.pending_reads == []
 
 
 def test_change_notification_does_not_delay_a_withdrawal() -> None:
-    sim = published()
+    sim = published_sim()
     sim.hold_reads = True
     sim.feed(ZonesPossiblyChanged(("example.org",)))
     sim.vote_all({"192.0.2.1": "down"})
@@ -152,8 +154,8 @@ def test_change_notification_does_not_delay_a_withdrawal() -> None:
 
 
 def test_a_zone_that_could_not_be_read_is_tried_at_once_when_it_changes() -> None:
-    sim = published()
-    sim.fail_read.extend([Failure("refused", "the server refuses queries for example.org")] * 2)
+    sim = published_sim()
+    sim.read_failures.extend([Failure("refused", "the server refuses queries for example.org")] * 2)
     sim.feed(ZonesPossiblyChanged(("example.org",)))
     assert "zone-error" in sim.kinds()
     sim.wait(5)
@@ -164,7 +166,7 @@ def test_a_zone_that_could_not_be_read_is_tried_at_once_when_it_changes() -> Non
 
 def test_refused_change_is_retried_at_once_when_the_zone_changes_externally() -> None:
     """It was frozen, edited and thawed."""
-    sim = published()
+    sim = published_sim()
     sim.refuse_writes(Failure("refused", "the zone is frozen"))
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(200)
@@ -176,27 +178,27 @@ def test_refused_change_is_retried_at_once_when_the_zone_changes_externally() ->
 
 
 def test_zone_read_back_off_ends_once_another_zone_reaches_the_server() -> None:
-    one, other = "a.example", "b.example"
-    lbs = [balancer(f"www.{zone}", "192.0.2.1") for zone in (one, other)]
-    sim = ControllerSim(settings(*lbs), zones=(one, other))
+    zone_a, zone_b = "a.example", "b.example"
+    lbs = [balancer(f"www.{zone}", "192.0.2.1") for zone in (zone_a, zone_b)]
+    sim = ControllerSim(settings(*lbs), zones=(zone_a, zone_b))
     sim.hold_reads = True
     sim.start()
 
-    def answer(results: dict[str, Failure | None]) -> None:
-        held, sim.reads_held = {read.zone: read.names for read in sim.reads_held}, []
-        assert held.keys() == results.keys()
+    def finish_reads(results: dict[str, Failure | None]) -> None:
+        names_by_zone, sim.pending_reads = {read.zone: read.names for read in sim.pending_reads}, []
+        assert names_by_zone.keys() == results.keys()
         for zone, result in results.items():
-            sim.feed(ZoneRead(ReadOutcome(zone, result or sim._read(zone, held[zone]))))
+            sim.feed(ZoneRead(ReadOutcome(zone, result or sim._read(zone, names_by_zone[zone]))))
 
-    silent = Failure("temporary", "no answer")
+    timeout = Failure("temporary", "no answer")
     for _ in range(8):
-        answer({one: silent, other: silent})
-        assert not sim.reads_held
+        finish_reads({zone_a: timeout, zone_b: timeout})
+        assert not sim.pending_reads
         sim.wait(45, keep_fresh=False)
-    answer({other: silent, one: None})
-    answer({other: silent})  # retried at once
+    finish_reads({zone_b: timeout, zone_a: None})
+    finish_reads({zone_b: timeout})  # retried at once
 
     # One that fails while the server responds for others keeps waiting.
-    sim.feed(ZonesPossiblyChanged((one,)))
-    answer({one: None})
-    assert not sim.reads_held
+    sim.feed(ZonesPossiblyChanged((zone_a,)))
+    finish_reads({zone_a: None})
+    assert not sim.pending_reads

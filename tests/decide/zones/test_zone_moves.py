@@ -11,11 +11,11 @@ from dnslb.model.dns.records import Capabilities, Failure, Plan, RRsetKey, Write
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
 ORG, SUB = "example.org", "sub.example.org"
-WWW, ONE, TWO = f"www.{ORG}", f"a.{SUB}", f"b.{SUB}"
-FENCED = Capabilities(fenced=True, marked=True, shared=True)
+WWW, ONE, CHILD_B = f"www.{ORG}", f"a.{SUB}", f"b.{SUB}"
+WITH_FENCING = Capabilities(fenced=True, marked=True, shared=True)
 
 
-class Moving(ControllerSim):
+class ZoneMoveSim(ControllerSim):
     """A simulation whose ``zones`` may change.
 
     A name's records do not move to its new zone, and no zone is read or written for another zone's
@@ -25,7 +25,7 @@ class Moving(ControllerSim):
     def _serves(self, zone: str, name: str) -> bool:
         return max((z for z in self.zones if name.endswith(z)), key=len) == zone
 
-    def cut(self, *zones: str) -> None:
+    def set_zones(self, *zones: str) -> None:
         self.zones = zones
         for key in [key for key in self.records if key.name.endswith(SUB)]:
             del self.records[key]
@@ -35,21 +35,21 @@ class Moving(ControllerSim):
             return Failure("refused", f"{zone} is not here")
         reading = super()._read(zone, names)
         assert isinstance(reading, ZoneReading)
-        here = {k: r for k, r in reading.rrsets.items() if self._serves(zone, k.name)}
-        return ZoneReading(zone, names, here)
+        served_rrsets = {k: r for k, r in reading.rrsets.items() if self._serves(zone, k.name)}
+        return ZoneReading(zone, names, served_rrsets)
 
     def _write(self, plan: Plan) -> WriteEnded:
         for change in plan.changes:
             if not self._serves(plan.zone, change.key.name):
-                refused = Failure("refused", f"{change.key.name} is in another zone")
-                return WriteEnded(WriteOutcome(plan, refused))
+                refusal = Failure("refused", f"{change.key.name} is in another zone")
+                return WriteEnded(WriteOutcome(plan, refusal))
         return super()._write(plan)
 
 
-def moving(*zones: str, **options: object) -> Moving:
-    names = (WWW, ONE, TWO)
+def zone_move_sim(*zones: str, **options: object) -> ZoneMoveSim:
+    names = (WWW, ONE, CHILD_B)
     lbs = [balancer(n, f"192.0.2.{i}1", f"192.0.2.{i}2") for i, n in enumerate(names, 1)]
-    sim = Moving(settings(*lbs, capabilities=FENCED, **options), zones)
+    sim = ZoneMoveSim(settings(*lbs, capabilities=WITH_FENCING, **options), zones)
     sim.start()
     sim.vote_all("up")
     sim.wait(5)
@@ -57,60 +57,60 @@ def moving(*zones: str, **options: object) -> Moving:
     return sim
 
 
-def assert_all_well(sim: Moving) -> None:
+def assert_healthy(sim: ZoneMoveSim) -> None:
     sim.vote_all({"192.0.2.21": "down"})
     sim.wait(120)
     assert sim.dns(ONE) == ("192.0.2.22",)
-    assert len(sim.dns(WWW)) == len(sim.dns(TWO)) == 2
+    assert len(sim.dns(WWW)) == len(sim.dns(CHILD_B)) == 2
     assert not {"zone-error", "drift", "no-zone"} & set(sim.kinds())
     assert set(sim.status.zones) == set(sim.zones)
 
 
 def test_subdomain_that_became_its_own_zone_is_detected() -> None:
-    sim = moving(ORG)
-    sim.cut(ORG, SUB)
+    sim = zone_move_sim(ORG)
+    sim.set_zones(ORG, SUB)
     sim.wait(900)
     assert sim.markers.keys() == {ORG, SUB}
-    assert_all_well(sim)
+    assert_healthy(sim)
 
 
 def test_alert_for_a_new_child_zone_that_refuses_writes_reports_the_moved_name() -> None:
     """The refusal alone would not explain the problem."""
-    sim = moving(ORG)
-    sim.cut(ORG, SUB)
-    sim.fail_fence.extend([Failure("refused", "the key may not write here")] * 50)
+    sim = zone_move_sim(ORG)
+    sim.set_zones(ORG, SUB)
+    sim.fence_failures.extend([Failure("refused", "the key may not write here")] * 50)
     sim.command("sync")
     sim.wait(60)
-    (row,) = [row for row in sim.status.attention if row.subject == SUB]
-    assert row.sentence.startswith(
+    (alert,) = [alert for alert in sim.status.attention if alert.subject == SUB]
+    assert alert.sentence.startswith(
         f"{ONE} has moved from zone {ORG} to zone {SUB}, so its old records are no longer served, "
         "and dnslb cannot update the new zone: the key may not write here"
     )
-    sim.fail_fence.clear()
+    sim.fence_failures.clear()
     sim.wait(600)
-    assert_all_well(sim)
+    assert_healthy(sim)
 
 
-def hide(sim: ControllerSim, *names: str) -> dict[RRsetKey, tuple[int, tuple[str, ...]]]:
+def shadow_names(sim: ControllerSim, *names: str) -> dict[RRsetKey, tuple[int, tuple[str, ...]]]:
     """Shadow these names with a new zone that refuses our writes, and return their records."""
     sim.zones = (*sim.zones, SUB)
-    left = {key: one for key, one in sim.records.items() if key.name in names}
-    for key in left:
+    shadowed_records = {key: record for key, record in sim.records.items() if key.name in names}
+    for key in shadowed_records:
         del sim.records[key]
-    sim.fail_fence.extend([Failure("refused", "the key may not write here")] * 500)
+    sim.fence_failures.extend([Failure("refused", "the key may not write here")] * 500)
     sim.command("sync")
     sim.wait(10)
-    return left
+    return shadowed_records
 
 
 def test_name_shadowed_by_a_new_zone_is_not_reported_as_published() -> None:
-    sim = moving(ORG)
-    hide(sim, ONE, TWO)
+    sim = zone_move_sim(ORG)
+    shadow_names(sim, ONE, CHILD_B)
     views = sim.status.loadbalancers
     assert {name: view.state for name, view in views.items()} == {
         WWW: "healthy",
         ONE: "unknown",
-        TWO: "unknown",
+        CHILD_B: "unknown",
     }
     assert views[ONE].published is None
     assert not any(endpoint.published for endpoint in views[ONE].endpoints)
@@ -119,7 +119,7 @@ def test_name_shadowed_by_a_new_zone_is_not_reported_as_published() -> None:
 
 
 @pytest.mark.parametrize(
-    ("given", "sentence"),
+    ("sim_options", "sentence"),
     [
         ({"hidden": frozenset({WWW})}, f"the name belongs to another zone, not to {ORG}"),
         ({"cnames": {WWW: "elsewhere.example"}}, "the name is a CNAME to elsewhere.example"),
@@ -127,9 +127,9 @@ def test_name_shadowed_by_a_new_zone_is_not_reported_as_published() -> None:
     ],
 )
 def test_a_name_that_cannot_be_published_is_not_healthy(
-    given: dict[str, Any], sentence: str
+    sim_options: dict[str, Any], sentence: str
 ) -> None:
-    sim = ControllerSim(settings(balancer(WWW, "192.0.2.1")), **given)
+    sim = ControllerSim(settings(balancer(WWW, "192.0.2.1")), **sim_options)
     sim.start()
     sim.vote_all("up")
     sim.wait(5)
@@ -144,49 +144,49 @@ def test_temporarily_shadowed_names_fail_over_without_tripping_the_guard() -> No
     The guard counts the shadowed names as published; relative to the others alone, the withdrawals
     would exceed the limit.
     """
-    shared = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
-    below = [f"n{i}.{SUB}" for i in range(8)]
-    names = [*(f"n{i}.{ORG}" for i in range(4)), *below]
-    lbs = [balancer(name, *shared) for name in names]
-    sim = Moving(settings(*lbs, capabilities=FENCED), (ORG,))
+    shared_ips = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
+    child_names = [f"n{i}.{SUB}" for i in range(8)]
+    names = [*(f"n{i}.{ORG}" for i in range(4)), *child_names]
+    lbs = [balancer(name, *shared_ips) for name in names]
+    sim = ZoneMoveSim(settings(*lbs, capabilities=WITH_FENCING), (ORG,))
     sim.start()
     sim.vote_all("up")
     sim.wait(5)
-    left = hide(sim, *below)
+    shadowed_records = shadow_names(sim, *child_names)
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(5)
     assert [len(sim.dns(name)) for name in names] == [2] * 4 + [0] * 8
     sim.zones = (ORG,)
-    sim.records |= left
-    sim.fail_fence.clear()
+    sim.records |= shadowed_records
+    sim.fence_failures.clear()
     sim.command("sync")
     sim.wait(10)
     assert [len(sim.dns(name)) for name in names] == [2] * 12
-    assert not sim.held()
+    assert not sim.held_ids()
 
 
 def test_child_zone_merged_into_its_parent_is_detected() -> None:
-    sim = moving(ORG, SUB)
-    sim.cut(ORG)
+    sim = zone_move_sim(ORG, SUB)
+    sim.set_zones(ORG)
     sim.wait(900)
-    assert_all_well(sim)
+    assert_healthy(sim)
 
 
 def test_names_recover_when_a_missing_zone_reappears() -> None:
     """While no server has the zone, its names stay assigned to it, and no other zone is touched."""
-    sim = moving(ORG, SUB)
-    sim.cut(ORG)
+    sim = zone_move_sim(ORG, SUB)
+    sim.set_zones(ORG)
     sim.zones = (ORG, "example.net")
     sim._serves = lambda zone, name: name == WWW  # type: ignore[method-assign]
     sim.wait(900)
     del sim._serves
     sim.zones = (ORG, SUB)
     sim.wait(900)
-    assert_all_well(sim)
+    assert_healthy(sim)
 
 
 def test_names_in_a_zone_that_is_gone_do_not_count_as_served() -> None:
-    sim = Moving(
+    sim = ZoneMoveSim(
         settings(balancer(WWW, "192.0.2.1"), balancer("www.example.net", "192.0.2.2")),
         (ORG, "example.net"),
     )
@@ -195,9 +195,15 @@ def test_names_in_a_zone_that_is_gone_do_not_count_as_served() -> None:
     sim.wait(5)
     sim.zones = (ORG,)
     sim.wait(301)
-    here, gone = (sim.status.loadbalancers[name] for name in (WWW, "www.example.net"))
-    assert (here.state, gone.state, gone.published) == ("healthy", "unknown", None)
-    assert gone.sentence.endswith("because zone example.net no longer exists at the provider")
+    served_lb, unserved_lb = (sim.status.loadbalancers[name] for name in (WWW, "www.example.net"))
+    assert (served_lb.state, unserved_lb.state, unserved_lb.published) == (
+        "healthy",
+        "unknown",
+        None,
+    )
+    assert unserved_lb.sentence.endswith(
+        "because zone example.net no longer exists at the provider"
+    )
     assert sim.kinds() == ["zone-error"]
     sim.zones = (ORG, "example.net")
     sim.command("sync")
@@ -207,29 +213,29 @@ def test_names_in_a_zone_that_is_gone_do_not_count_as_served() -> None:
 
 
 def test_startup_with_a_stale_stored_zone_finds_the_new_zone() -> None:
-    before = moving(ORG)
-    before.cut(ORG, SUB)
-    sim = Moving(before.settings, before.zones, before.records, state=before.state)
+    old_sim = zone_move_sim(ORG)
+    old_sim.set_zones(ORG, SUB)
+    sim = ZoneMoveSim(old_sim.settings, old_sim.zones, old_sim.records, state=old_sim.state)
     sim.start()
     sim.vote_all("up")
     sim.wait(120)
-    assert_all_well(sim)
+    assert_healthy(sim)
 
 
 def test_existing_record_in_the_new_zone_is_unmanaged() -> None:
     """It is neither drift to repair nor a record that we own."""
-    sim = moving(ORG)
-    sim.cut(ORG, SUB)
+    sim = zone_move_sim(ORG)
+    sim.set_zones(ORG, SUB)
     sim.publish(ONE, "198.51.100.1")
     sim.wait(900)
     assert sim.dns(ONE) == ("198.51.100.1",)
     assert [kind for kind in sim.kinds() if kind.startswith("held")] == ["held-first-contact"]
-    assert len(sim.dns(TWO)) == 2
+    assert len(sim.dns(CHILD_B)) == 2
 
 
 def test_sync_detects_a_zone_move_immediately_under_the_report_drift_policy() -> None:
-    sim = moving(ORG, drift="report")
-    sim.cut(ORG, SUB)
+    sim = zone_move_sim(ORG, drift="report")
+    sim.set_zones(ORG, SUB)
     assert sim.command("sync").ok
     sim.wait(2)
-    assert_all_well(sim)
+    assert_healthy(sim)

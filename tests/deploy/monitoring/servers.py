@@ -23,41 +23,41 @@ from tests.programs import require_program
 from tests.system.ports import free_port
 from tests.tidy import ROOT
 
-RULES = ROOT / "docs/deploy/prometheus/dnslb.rules.yml"
-OLD_RULES = Path(__file__).with_name("dnslb-0.4.0.rules.yml")
+RULES_FILE = ROOT / "docs/deploy/prometheus/dnslb.rules.yml"
+OLD_RULES_FILE = Path(__file__).with_name("dnslb-0.4.0.rules.yml")
 DASHBOARD = ROOT / "docs/deploy/grafana/dnslb.json"
 MANUAL = ROOT / "docs/install/README.md"
 
 
-def from_manual(file_name: str) -> Any:
+def example_from_manual(file_name: str) -> Any:
     """Return the manual's example of this file."""
     (block,) = re.findall(rf"```yaml\n# {re.escape(file_name)}\n([^`]*)```", MANUAL.read_text())
     return yaml.safe_load(block)
 
 
-class Receiver:
+class WebhookReceiver:
     """Accepts webhooks, and keeps the JSON bodies for each path."""
 
     def __init__(self) -> None:
-        received: list[tuple[str, Any]] = []
+        requests: list[tuple[str, Any]] = []
 
         class Handler(BaseHTTPRequestHandler):
             def do_POST(self) -> None:
                 body = self.rfile.read(int(self.headers["Content-Length"]))
-                received.append((self.path, json.loads(body)))
+                requests.append((self.path, json.loads(body)))
                 self.send_response(204)
                 self.end_headers()
 
             def log_message(self, *_: object) -> None:
                 """Log nothing."""
 
-        self.received = received
+        self.requests = requests
         self._server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
         self.url = f"http://127.0.0.1:{self._server.server_port}"
         threading.Thread(target=self._server.serve_forever, daemon=True).start()
 
     def bodies(self, path: str) -> list[Any]:
-        return [body for at, body in self.received if at == path]
+        return [body for request_path, body in self.requests if request_path == path]
 
     def close(self) -> None:
         self._server.shutdown()
@@ -106,7 +106,7 @@ class Alertmanager(_Server):
     """Sends the notifications for each of the manual's receivers to that path of ``url``."""
 
     def __init__(self, directory: Path, url: str) -> None:
-        config = from_manual("alertmanager.yml")
+        config = example_from_manual("alertmanager.yml")
         for receiver in config["receivers"]:
             for webhook in receiver["webhook_configs"]:
                 webhook["url"] = f"{url}/{receiver['name']}"
@@ -122,14 +122,16 @@ class Prometheus(_Server):
         directory: Path,
         ports: Iterable[int],
         alertmanager: Alertmanager | None,
-        rules: Path = RULES,
+        rules: Path = RULES_FILE,
         **settings: object,
     ) -> None:
-        config = from_manual("prometheus.yml") | settings
+        config = example_from_manual("prometheus.yml") | settings
         (job,) = config["scrape_configs"]
         job["static_configs"][0]["targets"] = [f"127.0.0.1:{port}" for port in ports]
-        (notified,) = config["alerting"]["alertmanagers"]
-        notified["static_configs"][0]["targets"] = [alertmanager.address] if alertmanager else []
+        (alerting_config,) = config["alerting"]["alertmanagers"]
+        alerting_config["static_configs"][0]["targets"] = (
+            [alertmanager.address] if alertmanager else []
+        )
         directory.mkdir()
         shutil.copy(rules, directory / config["rule_files"][0])
         super().__init__("prometheus", directory, config, "--storage.tsdb.path=data")
@@ -141,13 +143,13 @@ class Prometheus(_Server):
 
     def query(self, expr: str) -> list[dict[str, str]]:
         """Return the labels of the series that an expression has now."""
-        return [one["metric"] for one in self.api("query", query=expr)["result"]]
+        return [series["metric"] for series in self.api("query", query=expr)["result"]]
 
     def query_range(self, expr: str) -> list[dict[str, str]]:
         """Return the labels of the series that an expression had in the last ten minutes."""
         now = time.time()
         data = self.api("query_range", query=expr, start=now - 600, end=now, step=5)
-        return [one["metric"] for one in data["result"]]
+        return [series["metric"] for series in data["result"]]
 
     def rule_errors(self) -> list[str]:
         rules = (rule for group in self.api("rules")["groups"] for rule in group["rules"])

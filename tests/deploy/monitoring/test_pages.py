@@ -11,7 +11,13 @@ from typing import Any
 
 import pytest
 
-from tests.deploy.monitoring.servers import DASHBOARD, OLD_RULES, Alertmanager, Prometheus, Receiver
+from tests.deploy.monitoring.servers import (
+    DASHBOARD,
+    OLD_RULES_FILE,
+    Alertmanager,
+    Prometheus,
+    WebhookReceiver,
+)
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.system.harness import ZONE, DaemonHarness, Endpoint
 from tests.system.ports import free_port
@@ -21,19 +27,19 @@ RESOLUTION_S = 120
 """An incident does not resolve for this long after a start or a leader change."""
 
 
-class Monitoring:
+class MonitoringStack:
     """Prometheus, Alertmanager, and one receiver for both it and dnslb's own webhook."""
 
     def __init__(self, directory: Path, stack: ExitStack) -> None:
         self.directory, self.stack = directory, stack
-        self.receiver = stack.enter_context(closing(Receiver()))
+        self.receiver = stack.enter_context(closing(WebhookReceiver()))
         self.notify_table = f'[notify]\nwebhook = "{self.receiver.url}/dnslb"\n'
         self._alertmanager = stack.enter_context(
             closing(Alertmanager(directory / "alertmanager", self.receiver.url))
         )
         self.prometheus: Prometheus
 
-    def scrape(self, ports: Sequence[int]) -> None:
+    def start_prometheus(self, ports: Sequence[int]) -> None:
         prometheus = Prometheus(self.directory / "prometheus", ports, self._alertmanager)
         self.prometheus = self.stack.enter_context(closing(prometheus))
 
@@ -45,42 +51,44 @@ class Monitoring:
 
     def webhooks(self, state: str = "firing") -> list[Any]:
         bodies = self.receiver.bodies("/dnslb")
-        return [one for one in bodies if (one["state"], one["severity"]) == (state, "critical")]
+        return [body for body in bodies if (body["state"], body["severity"]) == (state, "critical")]
 
-    def wait(self, condition: Callable[[], object]) -> None:
+    def wait_until(self, condition: Callable[[], object]) -> None:
         for in_time in poll_attempts(RESOLUTION_S + WAIT_TIMEOUT_S):
             if condition():
                 return
-            assert in_time, self.receiver.received
+            assert in_time, self.receiver.requests
 
-    def wait_for(self, firing: int, resolved: int = 0) -> None:
+    def wait_for_counts(self, firing_count: int, resolved_count: int = 0) -> None:
         """Wait until both ways have sent this many pages and resolutions, and allow no more."""
-        expected = [firing, firing, resolved, resolved]
+        expected = [firing_count, firing_count, resolved_count, resolved_count]
 
         def counts() -> list[int]:
-            ways = (self.pages, self.webhooks)
-            return [len(way(state)) for state in ("firing", "resolved") for way in ways]
+            channels = (self.pages, self.webhooks)
+            return [len(channel(state)) for state in ("firing", "resolved") for channel in channels]
 
-        self.wait(lambda: all(have >= want for have, want in zip(counts(), expected, strict=True)))
-        assert counts() == expected, self.receiver.received
+        self.wait_until(
+            lambda: all(count >= minimum for count, minimum in zip(counts(), expected, strict=True))
+        )
+        assert counts() == expected, self.receiver.requests
         assert self.prometheus.rule_errors() == []
 
     def wait_until_evaluated(self, condition: str) -> None:
         """Wait until a PromQL condition holds, and the rules have been evaluated since."""
-        self.wait(lambda: self.prometheus.query(condition))
-        seen: set[str] = set()
+        self.wait_until(lambda: self.prometheus.query(condition))
+        evaluation_times: set[str] = set()
 
         def has_run_twice() -> bool:
-            seen.add(self.prometheus.api("rules")["groups"][0]["lastEvaluation"])
-            return len(seen) > 2
+            evaluation_times.add(self.prometheus.api("rules")["groups"][0]["lastEvaluation"])
+            return len(evaluation_times) > 2
 
-        self.wait(has_run_twice)
+        self.wait_until(has_run_twice)
 
 
 @pytest.fixture
-def monitoring(tmp_path: Path) -> Iterator[Monitoring]:
+def monitoring(tmp_path: Path) -> Iterator[MonitoringStack]:
     with ExitStack() as stack:
-        yield Monitoring(tmp_path, stack)
+        yield MonitoringStack(tmp_path, stack)
 
 
 def name_table(name: str, endpoint: Endpoint, address: str) -> str:
@@ -88,21 +96,23 @@ def name_table(name: str, endpoint: Endpoint, address: str) -> str:
     return f'[lb."{name}.example.org"]\nup-after = 0.2\nendpoints = [{monitor}]\n'
 
 
-def start_instance(monitoring: Monitoring, tables: str = "") -> tuple[DaemonHarness, int]:
+def start_instance(monitoring: MonitoringStack, tables: str = "") -> tuple[DaemonHarness, int]:
     instance, port = DaemonHarness(monitoring.directory), free_port()
     monitoring.stack.callback(instance.close)
     instance.more = f"port = {port}\n{monitoring.notify_table}{tables}"
     instance.configure()
     instance.start()
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     return instance, port
 
 
-def start_cluster(monitoring: Monitoring, **names: Endpoint) -> Cluster:
+def start_cluster(monitoring: MonitoringStack, **names: Endpoint) -> Cluster:
     zones = monitoring.directory / "zones"
     zones.mkdir()
     (zones / "example.org.zone").write_text(ZONE)
-    tables = [name_table(n, one, f"192.0.2.{i}") for i, (n, one) in enumerate(names.items(), 1)]
+    tables = [
+        name_table(n, server, f"192.0.2.{i}") for i, (n, server) in enumerate(names.items(), 1)
+    ]
     cluster = Cluster(
         monitoring.directory,
         publisher=f'provider = "file"\nfile-dir = "{zones}"\nfile-shared = true',
@@ -112,7 +122,9 @@ def start_cluster(monitoring: Monitoring, **names: Endpoint) -> Cluster:
     for endpoint in names.values():
         monitoring.stack.callback(endpoint.down)
     cluster.bootstrap()
-    monitoring.scrape([member_host.metrics_port for member_host in cluster.member_hosts.values()])
+    monitoring.start_prometheus(
+        [member_host.metrics_port for member_host in cluster.member_hosts.values()]
+    )
     cluster.wait(lambda: f"192.0.2.{len(names)}\n" in (zones / "example.org.zone").read_text())
     monitoring.wait_until_evaluated("count(dnslb_leader_known == 1) == 3")
     return cluster
@@ -132,58 +144,62 @@ def dashboard_results(prometheus: Prometheus) -> dict[str, list[dict[str, str]]]
     return results
 
 
-def test_outage_pages_with_its_cause_and_is_first_on_the_dashboard(monitoring: Monitoring) -> None:
+def test_outage_pages_with_its_cause_and_is_first_on_the_dashboard(
+    monitoring: MonitoringStack,
+) -> None:
     instance, port = start_instance(monitoring)
     assert instance.ctl("drain", "192.0.2.1", "--reason", "test").returncode == 0
     instance.endpoints[1].down()
-    monitoring.scrape([port])
-    monitoring.wait_for(1)
+    monitoring.start_prometheus([port])
+    monitoring.wait_for_counts(1)
     (page,), (webhook,) = monitoring.pages(), monitoring.webhooks()
     assert page["labels"].keys() == {"alertname", "job", "severity", "incident", "kind", "subject"}
     assert page["labels"]["incident"] == webhook["id"]
     assert "www.example.org" in page["annotations"]["summary"]
     assert f"Cause: {webhook['summary'][:100]}" in page["annotations"]["description"]
 
-    monitoring.wait(lambda: monitoring.prometheus.query("rate(general_errors_total[1m])"))
+    monitoring.wait_until(lambda: monitoring.prometheus.query("rate(general_errors_total[1m])"))
     results = dashboard_results(monitoring.prometheus)
     incidents, names, servers = list(results.values())[:3]
-    assert [(one["id"], one["subject"]) for one in incidents] == [
+    assert [(labels["id"], labels["subject"]) for labels in incidents] == [
         (webhook["id"], "www.example.org")
     ]
     assert names == [{"lb": "www.example.org"}] * 3
-    assert {(one["server"], one["state"]) for one in servers} == {
+    assert {(labels["server"], labels["state"]) for labels in servers} == {
         ("192.0.2.1", "drain"),
         ("192.0.2.2", "down"),
     }
     assert [title for title, series in results.items() if not series] == ["Name server lag"]
 
 
-def test_copy_of_the_rules_of_040_still_pages(monitoring: Monitoring) -> None:
+def test_copy_of_the_rules_of_040_still_pages(monitoring: MonitoringStack) -> None:
     instance, port = start_instance(monitoring)
     for endpoint in instance.endpoints:
         endpoint.down()
-    fast = {"global": {"evaluation_interval": "1s"}}
-    old = Prometheus(monitoring.directory / "old", [port], None, OLD_RULES, **fast)
-    with closing(old):
-        monitoring.wait(lambda: old.query('ALERTS{alertstate="firing"}'))
-        (alert,) = old.query('ALERTS{alertstate="firing"}')
-        assert old.rule_errors() == []
+    fast_evaluation = {"global": {"evaluation_interval": "1s"}}
+    old_prometheus = Prometheus(
+        monitoring.directory / "old", [port], None, OLD_RULES_FILE, **fast_evaluation
+    )
+    with closing(old_prometheus):
+        monitoring.wait_until(lambda: old_prometheus.query('ALERTS{alertstate="firing"}'))
+        (alert,) = old_prometheus.query('ALERTS{alertstate="firing"}')
+        assert old_prometheus.rule_errors() == []
     assert (alert["alertname"], alert["severity"]) == ("DnslbOutage", "critical")
     assert (alert["kind"], alert["subject"]) == ("outage", "www.example.org")
 
 
 @pytest.mark.long
 def test_overlapping_outages_page_and_resolve_separately_across_a_restart(
-    monitoring: Monitoring,
+    monitoring: MonitoringStack,
 ) -> None:
     staging = Endpoint()
     instance, port = start_instance(monitoring, name_table("staging", staging, "192.0.2.9"))
-    monitoring.scrape([port])
+    monitoring.start_prometheus([port])
     staging.down()
-    monitoring.wait_for(1)
+    monitoring.wait_for_counts(1)
     for endpoint in instance.endpoints:
         endpoint.down()
-    monitoring.wait_for(2)
+    monitoring.wait_for_counts(2)
     subjects = [page["labels"]["subject"] for page in monitoring.pages()]
     assert subjects == ["staging.example.org", "www.example.org"]
     instance.stop(signal.SIGKILL)
@@ -191,43 +207,47 @@ def test_overlapping_outages_page_and_resolve_separately_across_a_restart(
     instance.start()
     monitoring.wait_until_evaluated("up == 1")
     instance.endpoints[0].up()
-    monitoring.wait_for(2, resolved=1)
+    monitoring.wait_for_counts(2, resolved_count=1)
     assert monitoring.pages("resolved")[0]["labels"]["subject"] == "www.example.org"
 
 
 @pytest.mark.long
-def test_page_survives_leader_changes_and_followers_add_no_warning(monitoring: Monitoring) -> None:
+def test_page_survives_leader_changes_and_followers_add_no_warning(
+    monitoring: MonitoringStack,
+) -> None:
     www = Endpoint()
     cluster = start_cluster(monitoring, www=www)
     www.down()
-    monitoring.wait_for(1)
-    first = cluster.leader()
-    cluster.raft(first, "leadership-transfer")
-    second = cluster.leader(exclude=first)
-    leads = f'dnslb_lease_held{{instance="127.0.0.1:{cluster[second].metrics_port}"}} == 1'
-    monitoring.wait_until_evaluated(leads)
-    cluster.stop(second, signal.SIGKILL)
+    monitoring.wait_for_counts(1)
+    first_leader = cluster.leader()
+    cluster.raft(first_leader, "leadership-transfer")
+    second_leader = cluster.leader(exclude=first_leader)
+    leader_query = (
+        f'dnslb_lease_held{{instance="127.0.0.1:{cluster[second_leader].metrics_port}"}} == 1'
+    )
+    monitoring.wait_until_evaluated(leader_query)
+    cluster.stop(second_leader, signal.SIGKILL)
     monitoring.wait_until_evaluated("up == 0")
-    cluster.start(second)
+    cluster.start(second_leader)
     monitoring.wait_until_evaluated("min_over_time(dnslb_alerts[70s]) and dnslb_alerts offset 70s")
-    monitoring.wait_for(1)
+    monitoring.wait_for_counts(1)
     www.up()
-    monitoring.wait_for(1, resolved=1)
+    monitoring.wait_for_counts(1, resolved_count=1)
     assert monitoring.prometheus.query_range('ALERTS{alertname="DnslbStandbyWarns"}') == []
 
 
 @pytest.mark.long
-def test_lost_quorum_is_one_page_and_one_resolution(monitoring: Monitoring) -> None:
+def test_lost_quorum_is_one_page_and_one_resolution(monitoring: MonitoringStack) -> None:
     cluster = start_cluster(monitoring, www=Endpoint())
     leader = cluster.leader()
-    stopped = [leader, next(name for name in cluster.member_hosts if name != leader)]
-    for name in stopped:
+    stopped_members = [leader, next(name for name in cluster.member_hosts if name != leader)]
+    for name in stopped_members:
         cluster.stop(name, signal.SIGKILL)
-    monitoring.wait_for(1)
+    monitoring.wait_for_counts(1)
     (page,) = monitoring.pages()
     assert page["labels"]["alertname"] == "DnslbNobodyMayWrite"
     assert "Cause: " in page["annotations"]["description"]
-    for name in stopped:
+    for name in stopped_members:
         cluster.start(name)
-    monitoring.wait_for(1, resolved=1)
+    monitoring.wait_for_counts(1, resolved_count=1)
     assert monitoring.prometheus.query_range('ALERTS{alertname="DnslbStandbyWarns"}') == []

@@ -22,10 +22,12 @@ STATUS = make_status(lb("www.example.org", ep(f"tcp://{A}:80"), ep(f"tcp://{B}:8
 @pytest.fixture
 def member(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Member]:
     monkeypatch.setattr(command_request, "RETRY_S", 0.01)
-    made = Member(tmp_path / "a", fake_ops=FakeOperations(STATUS, current_stamp=Stamp(1, "1-a", 0)))
-    with running_members(made):
-        made.fake_ops.members = ClusterView("leader", 1, ("a", made.address), ())
-        yield made
+    new_member = Member(
+        tmp_path / "a", fake_ops=FakeOperations(STATUS, current_stamp=Stamp(1, "1-a", 0))
+    )
+    with running_members(new_member):
+        new_member.fake_ops.members = ClusterView("leader", 1, ("a", new_member.address), ())
+        yield new_member
 
 
 @pytest.mark.parametrize(
@@ -35,24 +37,24 @@ def member(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Member]:
 def test_retry_keeps_the_id_and_the_first_leaders_stamp(
     member: Member, cli: CliRunner, option: str, flags: list[str], attempts: int
 ) -> None:
-    received: list[Command] = []
+    commands: list[Command] = []
 
     async def perform(command: Command, timeout_s: float) -> CommandReply:
-        received.append(command)
+        commands.append(command)
         member.fake_ops.current_stamp = Stamp(9, "2-b", 0)
-        if len(received) == 1:
+        if len(commands) == 1:
             raise NoLeader("the leader changed")
         return CommandReply(True, ("done",))
 
     member.fake_ops.perform = perform  # type: ignore[method-assign]
-    where = member.address if option == "--address" else f"multi:///{member.address}"
-    assert cli.ctl(option, where, "clear", A, *flags)[0] == (0 if attempts == 2 else 4)
-    seen = [(one.id, one.stamp and one.stamp.lease) for one in received]
-    assert seen == [(received[0].id, "1-a")] * attempts
+    target = member.address if option == "--address" else f"multi:///{member.address}"
+    assert cli.ctl(option, target, "clear", A, *flags)[0] == (0 if attempts == 2 else 4)
+    ids_and_leases = [(command.id, command.stamp and command.stamp.lease) for command in commands]
+    assert ids_and_leases == [(commands[0].id, "1-a")] * attempts
 
 
 def test_wait_for_several_endpoints_repeats_their_ids(member: Member, cli: CliRunner) -> None:
     assert cli.ctl("--address", member.address, "clear", A, B, "--wait")[0] == 0
-    first, second, *waits = (command.id for command, _ in member.fake_ops.commands)
-    assert first != second
-    assert waits == [first, second]
+    first_id, second_id, *wait_ids = (command.id for command, _ in member.fake_ops.commands)
+    assert first_id != second_id
+    assert wait_ids == [first_id, second_id]

@@ -21,44 +21,44 @@ Output = pytest.CaptureFixture[str]
 
 @pytest.fixture
 def daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Daemon]:
-    with running_daemon(tmp_path / "s", STATUS) as found:
-        monkeypatch.setenv("DNSLB_SOCKET", str(found.path))
-        yield found
+    with running_daemon(tmp_path / "s", STATUS) as instance:
+        monkeypatch.setenv("DNSLB_SOCKET", str(instance.path))
+        yield instance
 
 
-def sent(daemon: Daemon) -> list[tuple[str, bool]]:
+def sent_commands(daemon: Daemon) -> list[tuple[str, bool]]:
     return [(" ".join(command.subjects), command.wait) for command, _ in daemon.fake_ops.commands]
 
 
-@pytest.mark.parametrize("words", [["drain", "--reason", "r"], ["clear"], ["undrain"]])
-def test_each_endpoint_is_sent_once(daemon: Daemon, words: list[str], capsys: Output) -> None:
-    assert main([*words, A, B, A, "--json"]) == 0
-    assert sent(daemon) == [(A, False), (B, False)]
+@pytest.mark.parametrize("args", [["drain", "--reason", "r"], ["clear"], ["undrain"]])
+def test_each_endpoint_is_sent_once(daemon: Daemon, args: list[str], capsys: Output) -> None:
+    assert main([*args, A, B, A, "--json"]) == 0
+    assert sent_commands(daemon) == [(A, False), (B, False)]
     assert json.loads(capsys.readouterr().out) == {"ok": True, "sentences": ["done", "done"]}
 
 
 def test_all_are_drained_before_waiting_for_any(daemon: Daemon, capsys: Output) -> None:
     daemon.fake_ops.command_reply = CommandReply(True, ("accepted", "effect"))
     assert main(["drain", A, B, "--reason", "r", "--wait"]) == 0
-    assert sent(daemon) == [(A, False), (B, False), (A, True), (B, True)]
+    assert sent_commands(daemon) == [(A, False), (B, False), (A, True), (B, True)]
     assert capsys.readouterr().out.split() == [*["accepted", "effect"] * 2, "effect", "effect"]
 
 
 @pytest.mark.parametrize(
-    ("words", "code"),
+    ("args", "code"),
     [
         (["drain", A, "192.0.2.99", "--reason", "r"], 1),
         (["drain", A, "", "--reason", "r"], 2),
         (["clear", A, "www.example.org"], 1),
     ],
 )
-def test_one_bad_argument_changes_nothing(daemon: Daemon, words: list[str], code: int) -> None:
-    assert main(words) == code
-    assert sent(daemon) == []
+def test_one_bad_argument_changes_nothing(daemon: Daemon, args: list[str], code: int) -> None:
+    assert main(args) == code
+    assert sent_commands(daemon) == []
 
 
 @pytest.mark.parametrize(
-    ("flags", "refused", "progress"),
+    ("flags", "refused_call", "progress"),
     [
         ([], (B, False), f"drain was applied to {A}; not attempted: {C}"),
         (["--wait"], (B, False), f"drain was applied to {A}; not attempted: {C}"),
@@ -66,16 +66,16 @@ def test_one_bad_argument_changes_nothing(daemon: Daemon, words: list[str], code
     ],
 )
 def test_refusal_reports_what_was_applied(
-    daemon: Daemon, flags: list[str], refused: tuple[str, bool], progress: str, capsys: Output
+    daemon: Daemon, flags: list[str], refused_call: tuple[str, bool], progress: str, capsys: Output
 ) -> None:
     async def perform(command: Command, timeout_s: float) -> CommandReply:
-        if (*command.subjects, command.wait) == refused:
+        if (*command.subjects, command.wait) == refused_call:
             raise CommandRefused("not now")
         return CommandReply(True, ("done",))
 
     daemon.fake_ops.perform = perform  # type: ignore[method-assign]
     assert main(["drain", A, B, C, "--reason", "r", *flags]) == 1
-    assert capsys.readouterr().err == f"dnslbctl: {refused[0]}: not now\n{progress}\n"
+    assert capsys.readouterr().err == f"dnslbctl: {refused_call[0]}: not now\n{progress}\n"
 
 
 @pytest.mark.parametrize("endpoints", [[A], [A, B]])
@@ -91,15 +91,15 @@ def test_drain_announces_its_wait_only_on_a_terminal(
     lines: int,
     capsys: Output,
 ) -> None:
-    before_reply: list[str] = []
+    lines_before_reply: list[str] = []
 
     async def perform(command: Command, timeout_s: float) -> CommandReply:
-        before_reply.extend(capsys.readouterr().err.splitlines())
+        lines_before_reply.extend(capsys.readouterr().err.splitlines())
         return CommandReply(True, ("done",))
 
     daemon.fake_ops.perform = perform  # type: ignore[method-assign]
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("sys.stderr.isatty", lambda: is_terminal)
         assert main(["drain", *endpoints, "--reason", "r", *flags]) == 0
-    assert len(before_reply) == lines
-    assert all("Ctrl-C does not undo the drain" in line for line in before_reply)
+    assert len(lines_before_reply) == lines
+    assert all("Ctrl-C does not undo the drain" in line for line in lines_before_reply)

@@ -25,7 +25,7 @@ from dnslbctl.connection.socket_discovery import (
 from tests.dnslbctl.daemon import running_daemon
 from tests.doubles.operations import INSTANCE_INFO, SINGLETON_CLUSTER, make_status
 
-ME = os.geteuid()
+OWN_UID = os.geteuid()
 
 
 @pytest.mark.parametrize(
@@ -39,66 +39,66 @@ ME = os.geteuid()
     ],
 )
 def test_search_directories_match_those_of_the_daemon(environ: dict[str, str]) -> None:
-    assert search_directories(environ, ME) == [str(p) for p in socket_directories(environ)]
+    assert search_directories(environ, OWN_UID) == [str(p) for p in socket_directories(environ)]
 
 
-def dead_socket(path: Path) -> None:
-    with socket.socket(socket.AF_UNIX) as left_behind:
-        left_behind.bind(str(path))
+def make_stale_socket(path: Path) -> None:
+    with socket.socket(socket.AF_UNIX) as sock:
+        sock.bind(str(path))
 
 
 def test_only_sockets_in_trusted_directories_are_found(tmp_path: Path) -> None:
-    dead_socket(tmp_path / "b.sock")
-    dead_socket(tmp_path / "a.sock")
-    dead_socket(tmp_path / "other")
+    make_stale_socket(tmp_path / "b.sock")
+    make_stale_socket(tmp_path / "a.sock")
+    make_stale_socket(tmp_path / "other")
     (tmp_path / "file.sock").touch()
     (tmp_path / "gone.sock").symlink_to(tmp_path / "nowhere")
     expected = [str(tmp_path / "a.sock"), str(tmp_path / "b.sock")]
-    assert find_sockets([str(tmp_path), str(tmp_path / "none")], ME) == expected
-    stranger = ME + 1
-    if ME != 0:  # all users trust what root created
-        assert find_sockets([str(tmp_path)], stranger) == []
+    assert find_sockets([str(tmp_path), str(tmp_path / "none")], OWN_UID) == expected
+    other_uid = OWN_UID + 1
+    if OWN_UID != 0:  # all users trust what root created
+        assert find_sockets([str(tmp_path)], other_uid) == []
 
 
 def test_directory_owned_by_another_user_is_skipped(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    dead_socket(tmp_path / "a.sock")
-    real = os.stat
+    make_stale_socket(tmp_path / "a.sock")
+    real_stat = os.stat
 
-    def owned_by_a_stranger(path: str) -> object:
-        found = real(path)
-        values = list(found)
-        values[4] = ME + 4711
-        return os.stat_result(values) if path == str(tmp_path) else found
+    def stat_with_other_owner(path: str) -> object:
+        stat_result = real_stat(path)
+        values = list(stat_result)
+        values[4] = OWN_UID + 4711
+        return os.stat_result(values) if path == str(tmp_path) else stat_result
 
-    monkeypatch.setattr(os, "stat", owned_by_a_stranger)
-    assert find_sockets([str(tmp_path)], ME) == []
+    monkeypatch.setattr(os, "stat", stat_with_other_owner)
+    assert find_sockets([str(tmp_path)], OWN_UID) == []
 
 
 def test_error_for_no_socket_lists_the_searched_directories(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    places = [str(tmp_path), str(tmp_path / "none")]
-    monkeypatch.setattr(instance_module, "search_directories", lambda environ, uid: places)
-    with pytest.raises(Unreached) as unreached:
+    directories = [str(tmp_path), str(tmp_path / "none")]
+    monkeypatch.setattr(instance_module, "search_directories", lambda environ, uid: directories)
+    with pytest.raises(Unreached) as exc_info:
         find_instance({}, 1)
     assert f"no socket found in {tmp_path}, {tmp_path}/none; is dnslb running?" in str(
-        unreached.value
+        exc_info.value
     )
 
 
 def test_running_instance_is_chosen_over_a_stale_socket(tmp_path: Path) -> None:
-    dead_socket(tmp_path / "dead.sock")
-    living = tmp_path / "living.sock"
-    with running_daemon(living, make_status()):
-        chosen = choose_instance([str(tmp_path / "dead.sock"), str(living)], 5)
-    assert chosen.path == str(living)
+    make_stale_socket(tmp_path / "dead.sock")
+    live_socket = tmp_path / "living.sock"
+    with running_daemon(live_socket, make_status()):
+        instance = choose_instance([str(tmp_path / "dead.sock"), str(live_socket)], 5)
+    assert instance.path == str(live_socket)
 
 
 def test_only_stale_sockets_are_reported_as_unreachable(tmp_path: Path) -> None:
     for name in ("a.sock", "b.sock"):
-        dead_socket(tmp_path / name)
+        make_stale_socket(tmp_path / name)
     with pytest.raises(Unreached, match="connection refused"):
         choose_instance([str(tmp_path / "a.sock"), str(tmp_path / "b.sock")], 5)
 
@@ -108,12 +108,12 @@ def test_two_running_instances_are_reported_as_ambiguous(tmp_path: Path) -> None
     with (
         running_daemon(a, make_status()),
         running_daemon(b, make_status(), info=replace(INSTANCE_INFO, instance_id="there")),
-        pytest.raises(Ambiguous) as ambiguous,
+        pytest.raises(Ambiguous) as exc_info,
     ):
         choose_instance([str(a), str(b)], 5)
-    assert f"{a}  here (singleton)" in str(ambiguous.value)
-    assert f"{b}  there (singleton)" in str(ambiguous.value)
-    assert ambiguous.value.exit_code == 2
+    assert f"{a}  here (singleton)" in str(exc_info.value)
+    assert f"{b}  there (singleton)" in str(exc_info.value)
+    assert exc_info.value.exit_code == 2
 
 
 def test_a_process_is_found_beside_members_of_its_cluster(
@@ -126,7 +126,7 @@ def test_a_process_is_found_beside_members_of_its_cluster(
     with pytest.raises(Unreached, match="no socket found in"):
         find_process({}, 1)
     a, b = tmp_path / "a.sock", tmp_path / "b.sock"
-    dead_socket(a)
+    make_stale_socket(a)
     assert find_process({}, 5).path == str(a)
     with running_daemon(b, make_status()):
         assert find_process({}, 5).path == str(b)
@@ -141,22 +141,22 @@ def test_a_process_is_found_beside_members_of_its_cluster(
             [sys.executable, "-c", code, str(tmp_path / "c.sock")],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
-        ) as other,
+        ) as other_process,
     ):
-        assert other.stdout is not None
-        other.stdout.readline()
+        assert other_process.stdout is not None
+        other_process.stdout.readline()
         assert find_process({"MAINPID": str(os.getpid())}, 5).path == str(b)
-        assert find_process({"MAINPID": str(other.pid)}, 5).path == str(tmp_path / "c.sock")
+        assert find_process({"MAINPID": str(other_process.pid)}, 5).path == str(tmp_path / "c.sock")
         with pytest.raises(Ambiguous, match="several instances are running"):
             find_process({}, 5)
-        other.kill()
+        other_process.kill()
 
 
 def test_unresponsive_instance_counts_toward_ambiguity(tmp_path: Path) -> None:
     a, b = tmp_path / "a.sock", tmp_path / "b.sock"
-    with socket.socket(socket.AF_UNIX) as hanging:
-        hanging.bind(str(b))
-        hanging.listen()
+    with socket.socket(socket.AF_UNIX) as hung_socket:
+        hung_socket.bind(str(b))
+        hung_socket.listen()
         with running_daemon(a, make_status()), pytest.raises(Ambiguous, match="not responding"):
             choose_instance([str(a), str(b)], 0.1)
 
@@ -166,11 +166,11 @@ def test_members_of_one_cluster_are_not_ambiguous_and_leader_is_preferred(tmp_pa
     member = replace(INSTANCE_INFO, election="raft")
     follower = ClusterView("follower", 1, ("b", "x"), (), cluster_id="c1")
     leader = replace(SINGLETON_CLUSTER, cluster_id="c1")
-    waiting = ClusterView("waiting", None, None, ())
+    waiting_view = ClusterView("waiting", None, None, ())
     with (
         running_daemon(a, make_status(), info=member, members=follower),
         running_daemon(b, make_status(), info=member, members=leader),
-        running_daemon(c, make_status(), info=member, members=waiting),
+        running_daemon(c, make_status(), info=member, members=waiting_view),
     ):
         assert choose_instance([str(a), str(b), str(c)], 5).path == str(b), "the leader"
         assert choose_instance([str(a), str(c)], 5).path == str(a)

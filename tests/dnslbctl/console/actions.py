@@ -15,10 +15,10 @@ async def submit(driver: ConsoleDriver) -> None:
     await driver.settle()
 
 
-async def to_endpoint(driver: ConsoleDriver, *words: str) -> None:
+async def to_endpoint(driver: ConsoleDriver, *search_terms: str) -> None:
     """Puts the cursor on the first endpoint that these words find."""
     await driver.press("2", "slash")
-    await driver.write(" ".join(words))
+    await driver.write(" ".join(search_terms))
     await driver.press("enter", "down")
 
 
@@ -30,6 +30,6 @@ async def drain(driver: ConsoleDriver) -> None:
 
 async def reset_view(driver: ConsoleDriver) -> None:
     """Return to the initial state: the first line of the Now pane, without a filter or form."""
-    while driver.forms:
+    while driver.form_count:
         await driver.press("escape")
     await driver.press("2", "escape", "1", "g")

@@ -9,7 +9,13 @@ import pytest
 
 from dnslbctl import client as control_api
 from tests.dnslbctl.console.fake_cluster import Cluster
-from tests.dnslbctl.console.sample_data import CLUSTERS, CROWD, ENTRIES, info, round_trip_s
+from tests.dnslbctl.console.sample_data import (
+    BUSY_STATUS,
+    CLUSTERS,
+    ENTRIES,
+    instance_info,
+    round_trip_s,
+)
 from tests.dnslbctl.daemon import Daemon, running_daemon
 
 
@@ -29,13 +35,13 @@ def election() -> str:
 def daemon(tmp_path: Path, election: str) -> Iterator[Daemon]:
     """The real control server, serving the load balancers of `sample_data`."""
     path = tmp_path / "s"
-    given = {
+    options = {
         "entries": ENTRIES,
         "members": CLUSTERS[election],
-        "info": info(election),
+        "info": instance_info(election),
         "round_trip_s": round_trip_s,
     }
-    with running_daemon(path, CROWD, **given) as found:
+    with running_daemon(path, BUSY_STATUS, **options) as fake:
         if election == "raft":
-            found.fake_ops.execute = Cluster(found.fake_ops).execute  # type: ignore[method-assign]
-        yield found
+            fake.fake_ops.execute = Cluster(fake.fake_ops).execute  # type: ignore[method-assign]
+        yield fake

@@ -1,6 +1,6 @@
 """Drives the console in a test: sends keys, and returns the screen as lines of text.
 
-Textual runs on asyncio, so tests are plain functions that call `drive`. The clock is frozen unless
+Textual runs on asyncio, so tests are plain functions that call `run_console`. The clock is frozen unless
 a test advances it.
 """
 
@@ -31,7 +31,7 @@ from dnslbctl.console.widgets import rowlist
 from dnslbctl.text.output import Terminal
 from tests.patience import WAIT_TIMEOUT_S
 
-TURNS = 25
+SETTLE_ITERATIONS = 25
 """A number of event loop iterations; Textual needs fewer between two messages."""
 
 NEVER_S = 1e6
@@ -40,7 +40,9 @@ NEVER_S = 1e6
 def screen_rows(console: Console) -> list[str]:
     """Return the screen as one string per line, without trailing blanks."""
     # Textual exports a picture, which takes many times as long as the text in it.
-    with patch.object(rich.console.Console, "export_svg", lambda drawn, **_: drawn.export_text()):
+    with patch.object(
+        rich.console.Console, "export_svg", lambda recorder, **_: recorder.export_text()
+    ):
         text = console.export_screenshot()
     return [row.rstrip() for row in text.split("\n")[: console.size.height]]
 
@@ -49,19 +51,19 @@ class Messages:
     """Counts the messages that Textual's widgets handle, to detect when the console is idle."""
 
     def __init__(self) -> None:
-        self.begun = 0
-        self.ended = 0
+        self.started_count = 0
+        self.finished_count = 0
 
-    def counted(self) -> Any:
+    def count_messages(self) -> Any:
         """Return a context manager that counts the messages while it is active."""
-        handle = MessagePump._dispatch_message
+        real_dispatch = MessagePump._dispatch_message
 
         async def dispatch(pump: MessagePump, message: Message) -> None:
-            self.begun += 1
+            self.started_count += 1
             try:
-                await handle(pump, message)
+                await real_dispatch(pump, message)
             finally:
-                self.ended += 1
+                self.finished_count += 1
 
         return patch.object(MessagePump, "_dispatch_message", dispatch)
 
@@ -74,17 +76,17 @@ class ConsoleDriver:
     pilot: Pilot[None]
     messages: Messages
     clock_s: list[float] = field(default_factory=lambda: [100.0])
-    told: list[str] = field(default_factory=list)
+    notifications: list[str] = field(default_factory=list)
     """Every notification so far; on a slow machine, one may disappear before a test sees it."""
 
     def __post_init__(self) -> None:
         notify = self.console.notify
 
-        def note(message: str, **given: Any) -> None:
-            self.told.append(message)
-            notify(message, **given)
+        def record_notification(message: str, **kwargs: Any) -> None:
+            self.notifications.append(message)
+            notify(message, **kwargs)
 
-        self.console.notify = note  # type: ignore[method-assign]
+        self.console.notify = record_notification  # type: ignore[method-assign]
 
     async def press(self, *keys: str) -> None:
         """Send each key once the previous one has been handled completely.
@@ -96,7 +98,7 @@ class ConsoleDriver:
             self.console.post_message(Key(key, key if len(key) == 1 else None))
             await self.settle()
 
-    async def burst(self, *keys: str) -> None:
+    async def press_at_once(self, *keys: str) -> None:
         """Send all keys at once, as after a network delay. The caller waits for their effects."""
         for key in keys:
             self.console.post_message(Key(key, key if len(key) == 1 else None))
@@ -105,18 +107,23 @@ class ConsoleDriver:
     async def settle(self) -> None:
         """Wait until the console has handled all its input and finished its layout.
 
-        Use `until` to wait for what the daemon sends later.
+        Use `wait_until` to wait for what the daemon sends later.
         """
-        end = time.monotonic() + WAIT_TIMEOUT_S
+        deadline = time.monotonic() + WAIT_TIMEOUT_S
         while True:
-            begun, ended = self.messages.begun, self.messages.ended
+            started_count, finished_count = (
+                self.messages.started_count,
+                self.messages.finished_count,
+            )
             # By itself it lays out sixty times a second, and on a busy machine later.
             self.console.screen._on_timer_update()
-            for _ in range(TURNS):
+            for _ in range(SETTLE_ITERATIONS):
                 await asyncio.sleep(0)
-            if self.messages.begun == begun == ended:
+            if self.messages.started_count == started_count == finished_count:
                 return
-            assert time.monotonic() < end, f"it never comes to rest; on the screen:\n{self.text}"
+            assert time.monotonic() < deadline, (
+                f"it never comes to rest; on the screen:\n{self.text}"
+            )
 
     async def write(self, text: str) -> None:
         """Paste text into the focused field, which is faster than sending keys."""
@@ -132,23 +139,23 @@ class ConsoleDriver:
     def text(self) -> str:
         return "\n".join(self.rows())
 
-    async def until(self, what: Callable[[], bool]) -> None:
+    async def wait_until(self, condition: Callable[[], bool]) -> None:
         """Wait until the condition holds. The timeout only bounds a failing test."""
-        end, pause_s = time.monotonic() + WAIT_TIMEOUT_S, 0.02
-        while not what():
-            if time.monotonic() > end:
+        deadline, pause_s = time.monotonic() + WAIT_TIMEOUT_S, 0.02
+        while not condition():
+            if time.monotonic() > deadline:
                 raise AssertionError(f"it did not come about; on the screen:\n{self.text}")
             await asyncio.sleep(pause_s)
             # Drawing the screen takes CPU from the daemons that the test waits for.
             pause_s = min(1.3 * pause_s, 0.25)
         await self.settle()
 
-    async def until_shown(self, *texts: str) -> None:
-        def shown() -> bool:
+    async def wait_text(self, *texts: str) -> None:
+        def is_shown() -> bool:
             screen = self.text  # drawn once for all of them: that takes its time
             return all(text in screen for text in texts)
 
-        await self.until(shown)
+        await self.wait_until(is_shown)
 
     @property
     def form(self) -> FormScreen:
@@ -162,48 +169,48 @@ class ConsoleDriver:
         return field.value
 
     @property
-    def forms(self) -> int:
+    def form_count(self) -> int:
         return len(self.console.screen_stack) - 1
 
 
-Hand = Callable[[ConsoleDriver], Awaitable[None]]
+Scenario = Callable[[ConsoleDriver], Awaitable[None]]
 
 
-def drive(
+def run_console(
     path: Path,
-    hand: Hand,
+    scenario: Scenario,
     *,
     size: tuple[int, int] = (80, 24),
     unicode: bool = True,
     colour: bool = True,
 ) -> None:
-    """Runs a console on the socket at ``path`` until ``hand`` is done; it must not have failed."""
-    asyncio.run(driven(path, hand, size=size, unicode=unicode, colour=colour))
+    """Runs a console on the socket at ``path`` until ``scenario`` is done; it must not have failed."""
+    asyncio.run(run_console_async(path, scenario, size=size, unicode=unicode, colour=colour))
 
 
-async def driven(
-    where: Path | DaemonConnection,
-    hand: Hand,
+async def run_console_async(
+    target: Path | DaemonConnection,
+    scenario: Scenario,
     *,
     size: tuple[int, int] = (80, 24),
     unicode: bool = True,
     colour: bool = True,
-    connected: bool = True,
+    wait_connected: bool = True,
     still_s: float = 0.0,
     read_only: bool = False,
 ) -> None:
-    """Like `drive`, within the test's own event loop.
+    """Like `run_console`, within the test's own event loop.
 
     ``still_s`` is how long a list keeps its sort order after a key, on the test's clock.
     """
     clock_s = [100.0]
     terminal = Terminal(width=None, colour=colour, unicode=unicode)
-    client = DaemonConnection([Client(str(where), 10.0)]) if isinstance(where, Path) else where
+    client = DaemonConnection([Client(str(target), 10.0)]) if isinstance(target, Path) else target
     console = Console(client, terminal, clock=lambda: clock_s[0], read_only=read_only)
     # A terminal that nobody sees need not be drawn: a third of the time. `screen_rows` draws anew.
     messages = Messages()
     with (
-        messages.counted(),
+        messages.count_messages(),
         patch.object(Screen, "_compositor_refresh", lambda screen: None),
         # What is painted too late would be painted by them, and only a busy machine would show it.
         patch.multiple(app, AGES_S=NEVER_S, VOTES_EVERY_S=NEVER_S),
@@ -211,7 +218,7 @@ async def driven(
     ):
         async with console.run_test(size=size, notifications=True) as pilot:
             driver = ConsoleDriver(console, pilot, messages, clock_s)
-            if connected:
-                await driver.until(lambda: console.model.has_data and not console.feed.offline)
+            if wait_connected:
+                await driver.wait_until(lambda: console.model.has_data and not console.feed.offline)
                 await driver.settle()
-            await hand(driver)
+            await scenario(driver)

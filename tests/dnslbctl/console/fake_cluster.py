@@ -20,55 +20,57 @@ from dnslb.model.election.cluster import (
 from dnslbctl.usage.raft_usage import COMMANDS
 from tests.doubles.operations import FakeOperations
 
-_LOCAL = frozenset({"get_configuration", "snapshot", "stats"})
+_LOCAL_COMMANDS = frozenset({"get_configuration", "snapshot", "stats"})
 
 
 def _lines(**values: object) -> ClusterReply:
-    shown = (f'{k}: "{v}"' if isinstance(v, str) else f"{k}: {v}" for k, v in values.items())
-    return ClusterReply(tuple(shown), values)
+    lines = (f'{k}: "{v}"' if isinstance(v, str) else f"{k}: {v}" for k, v in values.items())
+    return ClusterReply(tuple(lines), values)
 
 
 class Cluster:
     """Changes the members of a `FakeOperations`. ``index`` is the newest configuration's."""
 
-    def __init__(self, shown: FakeOperations, index: int = 183_911) -> None:
-        self._shown = shown
+    def __init__(self, fake_ops: FakeOperations, index: int = 183_911) -> None:
+        self._fake_ops = fake_ops
         self.index = index
 
     async def execute(self, command: ClusterCommand) -> ClusterReply:
-        self._shown.cluster_commands.append(command)
+        self._fake_ops.cluster_commands.append(command)
         names = COMMANDS.get(command.name)
         if names is None or len(names) != len(command.arguments):
             raise CommandRefused(f"{command.name}: wrong words {command.arguments}")
-        given = dict(zip(names, command.arguments, strict=True))
-        if self.view.leader is None and command.name not in _LOCAL:
+        arguments = dict(zip(names, command.arguments, strict=True))
+        if self.view.leader is None and command.name not in _LOCAL_COMMANDS:
             raise CommandRefused("no leader is known")
         handler: Any = getattr(self, f"_{command.name}", None)
         if handler is None:
             raise CommandRefused(f"{command.name} is not played here")
-        reply = handler(**given)
+        reply = handler(**arguments)
         assert isinstance(reply, ClusterReply)
         return reply
 
     @property
     def view(self) -> ClusterView:
-        return self._shown.members
+        return self._fake_ops.members
 
-    def _find(self, id: str) -> MemberView:  # noqa: A002 - as the contract calls it
+    def _find_member(self, id: str) -> MemberView:  # noqa: A002 - as the contract calls it
         for member in self.view.members:
             if member.id == id:
                 return member
         raise CommandRefused(f"{id} is no member")
 
-    def _changed(self, members: tuple[MemberView, ...]) -> ClusterReply:
+    def _set_members(self, members: tuple[MemberView, ...]) -> ClusterReply:
         self.index += 300
-        self._shown.members = replace(self.view, members=members)
+        self._fake_ops.members = replace(self.view, members=members)
         return _lines(index=self.index)
 
     def _check_index(self, previous_index: str) -> None:
-        wanted = int(previous_index)
-        if wanted and wanted != self.index:
-            raise CommandRefused(f"the configuration is at index {self.index}, not {wanted}")
+        expected_index = int(previous_index)
+        if expected_index and expected_index != self.index:
+            raise CommandRefused(
+                f"the configuration is at index {self.index}, not {expected_index}"
+            )
 
     def _add(
         self,
@@ -78,39 +80,41 @@ class Cluster:
         suffrage: Suffrage,
     ) -> ClusterReply:
         self._check_index(previous_index)
-        taken = [m for m in self.view.members if m.address == address and m.id != id]
-        if taken:
-            raise CommandRefused(f"{address} is already the address of the member {taken[0].id}")
-        new = MemberView(
+        conflicts = [m for m in self.view.members if m.address == address and m.id != id]
+        if conflicts:
+            raise CommandRefused(
+                f"{address} is already the address of the member {conflicts[0].id}"
+            )
+        new_member = MemberView(
             id, address, suffrage, "follower", False, "0.1.0", "abcdef0123", 0.1, 0, 0, True
         )
-        rest = tuple(m for m in self.view.members if m.id != id)
-        return self._changed((*rest, new))
+        other_members = tuple(m for m in self.view.members if m.id != id)
+        return self._set_members((*other_members, new_member))
 
-    def _add_voter(self, **given: str) -> ClusterReply:
-        return self._add(**given, suffrage="voter")
+    def _add_voter(self, **kwargs: str) -> ClusterReply:
+        return self._add(**kwargs, suffrage="voter")
 
-    def _add_nonvoter(self, **given: str) -> ClusterReply:
-        return self._add(**given, suffrage="nonvoter")
+    def _add_nonvoter(self, **kwargs: str) -> ClusterReply:
+        return self._add(**kwargs, suffrage="nonvoter")
 
-    def _check_rest(self, id: str) -> None:  # noqa: A002
-        rest = [m for m in self.view.members if m.suffrage == "voter" and m.id != id]
-        lost = sum(m.reached is False for m in rest)
-        if len(rest) - lost < len(rest) // 2 + 1:
+    def _check_quorum_without(self, id: str) -> None:  # noqa: A002
+        other_voters = [m for m in self.view.members if m.suffrage == "voter" and m.id != id]
+        down_count = sum(m.reached is False for m in other_voters)
+        if len(other_voters) - down_count < len(other_voters) // 2 + 1:
             raise CommandRefused(f"without {id} the rest could not elect a leader")
 
     def _demote_voter(self, id: str, previous_index: str) -> ClusterReply:  # noqa: A002
         self._check_index(previous_index)
-        member = self._find(id)
-        self._check_rest(id)
-        others = tuple(m for m in self.view.members if m.id != id)
-        return self._changed((*others, replace(member, suffrage="nonvoter")))
+        member = self._find_member(id)
+        self._check_quorum_without(id)
+        other_members = tuple(m for m in self.view.members if m.id != id)
+        return self._set_members((*other_members, replace(member, suffrage="nonvoter")))
 
     def _remove_server(self, id: str, previous_index: str) -> ClusterReply:  # noqa: A002
         self._check_index(previous_index)
-        if self._find(id).suffrage == "voter":
-            self._check_rest(id)
-        return self._changed(tuple(m for m in self.view.members if m.id != id))
+        if self._find_member(id).suffrage == "voter":
+            self._check_quorum_without(id)
+        return self._set_members(tuple(m for m in self.view.members if m.id != id))
 
     def _leadership_transfer(self) -> ClusterReply:
         for member in self.view.members:
@@ -119,7 +123,7 @@ class Cluster:
         raise CommandRefused("there is nobody to hand over to")
 
     def _leadership_transfer_to_server(self, id: str, address: str) -> ClusterReply:  # noqa: A002
-        member = self._find(id)
+        member = self._find_member(id)
         if member.address != address:
             raise CommandRefused(f"{id} is at {member.address}, not at {address}")
         if member.suffrage != "voter":
@@ -127,7 +131,7 @@ class Cluster:
         if member.reached is False:
             raise CommandRefused(f"{id} did not take over in time; fra-1 leads again")
         term = (self.view.term or 0) + 1
-        self._shown.members = replace(
+        self._fake_ops.members = replace(
             self.view,
             role="follower",
             term=term,
@@ -143,12 +147,12 @@ class Cluster:
 
     def _get_configuration(self) -> ClusterReply:
         servers = [
-            {"suffrage": one.suffrage.upper(), "id": one.id, "address": one.address}
-            for one in self.view.members
+            {"suffrage": member.suffrage.upper(), "id": member.id, "address": member.address}
+            for member in self.view.members
         ]
         lines = tuple(
-            f'suffrage: {one["suffrage"]} id: "{one["id"]}" address: "{one["address"]}"'
-            for one in servers
+            f'suffrage: {server["suffrage"]} id: "{server["id"]}" address: "{server["address"]}"'
+            for server in servers
         )
         return ClusterReply(lines, {"servers": servers, "index": self.index})
 

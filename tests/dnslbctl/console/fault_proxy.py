@@ -14,78 +14,78 @@ from pathlib import Path
 class FaultProxy:
     """Carries connections from ``path`` to the socket behind it."""
 
-    def __init__(self, path: Path, behind: Path) -> None:
+    def __init__(self, path: Path, upstream: Path) -> None:
         self.path = path
-        self._behind = behind
+        self._upstream = upstream
         self._server: asyncio.Server | None = None
-        self._flows = asyncio.Event()
-        self._flows.set()
-        self._carrying: set[asyncio.Task[None]] = set()
+        self._forwarding = asyncio.Event()
+        self._forwarding.set()
+        self._relay_tasks: set[asyncio.Task[None]] = set()
         self.requests: list[str] = []
         """The first line of each request."""
-        self.cut_at = ""
+        self.disconnect_on = ""
         """A request whose first line contains this reaches the daemon, but gets no response."""
 
     async def start(self) -> None:
         self._server = await asyncio.start_unix_server(self._serve, self.path)
 
-    async def cut(self) -> None:
+    async def disconnect(self) -> None:
         """Stop listening, and close the open connections."""
         if self._server is not None:
             self._server.close()
             self._server = None
             self.path.unlink()
-        for task in self._carrying:
+        for task in self._relay_tasks:
             task.cancel()
-        await asyncio.gather(*self._carrying, return_exceptions=True)
+        await asyncio.gather(*self._relay_tasks, return_exceptions=True)
 
-    def hold(self) -> None:
+    def pause(self) -> None:
         """Stop forwarding the daemon's data, but keep the connections open."""
-        self._flows.clear()
+        self._forwarding.clear()
 
-    def release(self) -> None:
-        self._flows.set()
+    def resume(self) -> None:
+        self._forwarding.set()
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         task = asyncio.current_task()
         assert task is not None
-        self._carrying.add(task)
+        self._relay_tasks.add(task)
         to_daemon: asyncio.StreamWriter | None = None
         try:
-            first = await reader.readline()
-            self.requests.append(first.decode())
-            answers, to_daemon = await asyncio.open_unix_connection(self._behind)
-            to_daemon.write(first)
-            asking = asyncio.create_task(self._carry(reader, to_daemon))
-            if self.cut_at and self.cut_at.encode() in first:
-                await answers.read(1)
+            request_line = await reader.readline()
+            self.requests.append(request_line.decode())
+            from_daemon, to_daemon = await asyncio.open_unix_connection(self._upstream)
+            to_daemon.write(request_line)
+            request_task = asyncio.create_task(self._forward(reader, to_daemon))
+            if self.disconnect_on and self.disconnect_on.encode() in request_line:
+                await from_daemon.read(1)
                 return
             try:
-                while data := await answers.read(65536):
-                    await self._flows.wait()
+                while data := await from_daemon.read(65536):
+                    await self._forwarding.wait()
                     writer.write(data)
                     await writer.drain()
             finally:
-                asking.cancel()
+                request_task.cancel()
         except (ConnectionError, asyncio.CancelledError):
             pass  # one of both ends left, or the test cut it
         finally:
             writer.close()
             if to_daemon is not None:
                 to_daemon.close()
-            self._carrying.discard(task)
+            self._relay_tasks.discard(task)
 
-    async def _carry(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         while data := await reader.read(65536):
             writer.write(data)
             await writer.drain()
 
 
 @asynccontextmanager
-async def wire(path: Path, behind: Path) -> AsyncIterator[FaultProxy]:
-    made = FaultProxy(path, behind)
-    await made.start()
+async def fault_proxy(path: Path, upstream: Path) -> AsyncIterator[FaultProxy]:
+    proxy = FaultProxy(path, upstream)
+    await proxy.start()
     try:
-        yield made
+        yield proxy
     finally:
-        await made.cut()
+        await proxy.disconnect()

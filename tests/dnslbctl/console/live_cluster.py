@@ -30,9 +30,9 @@ NAMES = {
 ADDRESSES = [address for addresses in NAMES.values() for address in addresses]
 WINDOW_S = 10.0
 """The guard's window, in which twenty addresses may be withdrawn."""
-FEW = 5
+TOLERATED_WITHDRAWALS = 5
 """This many withdrawals from an earlier incident do not block the next incident's."""
-WATCHED = "m2"
+WATCHED_MEMBER = "m2"
 """The member that the console connects to; another member leads."""
 
 
@@ -90,7 +90,7 @@ class LiveCluster:
         self.named.change(ZONE, edit)
 
     def status(self) -> Any:
-        return self.cluster.status(WATCHED)
+        return self.cluster.status(WATCHED_MEMBER)
 
     # -------------------------------------------------------------------------------- mending
 
@@ -108,43 +108,43 @@ class LiveCluster:
                 cluster.start(name)
         cluster.wait_ready("m1", "m2", "m3")
         cluster.wait(self._is_led_by_another)
-        if (newcomer := cluster["m4"]).process is not None:
+        if (new_member := cluster["m4"]).process is not None:
             if any(member["id"] == "m4" for member in cluster.json("m1", "members")):
                 cluster.raft("m1", "--yes", "remove_server", "m4", "0")
             cluster.stop("m4")
-            shutil.rmtree(self.directory / newcomer.name)
-        self._end_orders()
-        cluster.wait(self._is_well)
+            shutil.rmtree(self.directory / new_member.name)
+        self._clear_overrides()
+        cluster.wait(self._is_healthy)
 
     def _is_led_by_another(self) -> bool:
         """Return whether another member leads. If not, request a transfer, which may be refused."""
-        if self.cluster.leader() != WATCHED:
+        if self.cluster.leader() != WATCHED_MEMBER:
             return True
-        self.cluster.ctl(WATCHED, "raft", "leadership_transfer")
+        self.cluster.ctl(WATCHED_MEMBER, "raft", "leadership_transfer")
         return False
 
-    def _end_orders(self) -> None:
-        for order in self.cluster.json(WATCHED, "overrides"):
-            words = ["resume"] if order["kind"] == "pause" else ["clear", order["endpoint"]]
-            done = self.cluster.ctl(WATCHED, "--yes", *words)
-            assert done.returncode == 0, done.stderr
+    def _clear_overrides(self) -> None:
+        for override in self.cluster.json(WATCHED_MEMBER, "overrides"):
+            args = ["resume"] if override["kind"] == "pause" else ["clear", override["endpoint"]]
+            result = self.cluster.ctl(WATCHED_MEMBER, "--yes", *args)
+            assert result.returncode == 0, result.stderr
 
-    def _is_well(self) -> bool:
+    def _is_healthy(self) -> bool:
         return (
             self.status()["endpoints"]["living"] == len(ADDRESSES)
-            and all(len(self.published(name)) == len(there) for name, there in NAMES.items())
-            and self.withdrawn() <= FEW
+            and all(len(self.published_ips(name)) == len(ips) for name, ips in NAMES.items())
+            and self.withdrawal_count() <= TOLERATED_WITHDRAWALS
         )
 
-    def withdrawn(self) -> int:
+    def withdrawal_count(self) -> int:
         """Return how many addresses were withdrawn within the guard's window."""
-        since = time.time() - WINDOW_S
+        window_start = time.time() - WINDOW_S
         return sum(
             len({*change["before"]} - {*change["after"]})
-            for change in self.cluster.json(WATCHED, "changes")
-            if from_time(change["created_at"]) > since
+            for change in self.cluster.json(WATCHED_MEMBER, "changes")
+            if from_time(change["created_at"]) > window_start
         )
 
-    def published(self, name: str) -> list[str]:
-        found = self.named.transfer(ZONE).get_rdataset(f"{name}.", "A")
-        return [record.address for record in found or ()]
+    def published_ips(self, name: str) -> list[str]:
+        rdataset = self.named.transfer(ZONE).get_rdataset(f"{name}.", "A")
+        return [record.address for record in rdataset or ()]

@@ -39,7 +39,7 @@ def endpoint_views(
     ]
 
 
-def _behind(url: str, address: str) -> EndpointView:
+def _endpoint_published_as(url: str, address: str) -> EndpointView:
     """Build an endpoint whose checked address differs from its published address."""
     return ep(url, "up")._replace(
         endpoint=Endpoint(Monitor.from_url(url), address), since_wall=NOW_WALL - 7200
@@ -54,7 +54,7 @@ api[2] = ep(
     reason="3 of 3 agents say down: connect: timed out after 1 s",
     published=True,
 )
-shop = [
+shop_endpoints = [
     ep(
         f"https://198.51.100.{i}:443",
         "down",
@@ -64,7 +64,7 @@ shop = [
     )
     for i in (10, 11)
 ] + [ep("https://198.51.100.12:443", since_wall=NOW_WALL - 86_400)]
-DRAINED = Override(
+DRAIN_OVERRIDE = Override(
     "img.example.org",
     "http://203.0.113.13:80",
     "drain",
@@ -73,17 +73,17 @@ DRAINED = Override(
     NOW_WALL - 5400,
     NOW_WALL + 1800,
 )
-img = [
+img_endpoints = [
     ep("http://203.0.113.12:80", since_wall=NOW_WALL - 259_200),
     ep(
         "http://203.0.113.13:80",
-        override=DRAINED,
+        override=DRAIN_OVERRIDE,
         counts_as="drained",
         published=False,
         reason="drained by kim: disk swap INC-4471",
         since_wall=NOW_WALL - 172_800,
     ),
-    _behind("http://10.1.0.14:8081/ready", "203.0.113.14"),
+    _endpoint_published_as("http://10.1.0.14:8081/ready", "203.0.113.14"),
 ]
 
 
@@ -94,7 +94,7 @@ def round_trip_s(monitor: Monitor) -> float | None:
     return {"https": 0.0234, "http": 0.0042, "tcp": 0.0007}[monitor.protocol]
 
 
-CROWD: Status = make_status(
+BUSY_STATUS: Status = make_status(
     lb(
         "api.example.org",
         *api,
@@ -103,11 +103,11 @@ CROWD: Status = make_status(
         sentence="3 of 4 endpoints are living",
         down_since={"192.0.2.12": NOW_WALL - 42},
     ),
-    lb("img.example.org", *img, state="degraded", sentence="2 of 3 endpoints are living"),
+    lb("img.example.org", *img_endpoints, state="degraded", sentence="2 of 3 endpoints are living"),
     lb("mail.example.org", *endpoint_views("203.0.113", 3, "tcp", 25)),
     lb(
         "shop.example.org",
-        *shop,
+        *shop_endpoints,
         state="degraded",
         min_published=2,
         ttl=30,
@@ -151,7 +151,7 @@ CROWD: Status = make_status(
             plan_id="5f1c.7",
         ),
     ),
-    operator=OperatorState(overrides={DRAINED.key: DRAINED}),
+    operator=OperatorState(overrides={DRAIN_OVERRIDE.key: DRAIN_OVERRIDE}),
     attention=(
         StatusAlert(
             "critical",
@@ -161,7 +161,7 @@ CROWD: Status = make_status(
             "shop.example.org A: 198.51.100.10 and 198.51.100.11 are dead, and taking them "
             "out would leave 1 of 3; max-withdraw is 50%",
             "dnslbctl approve 5f1c9a02, or dnslbctl drop 5f1c9a02 to leave it",
-            facts=AlertFacts(held=("5f1c9a02",)),
+            facts=AlertFacts(held_ids=("5f1c9a02",)),
         ),
         StatusAlert(
             "warning",
@@ -194,47 +194,50 @@ CROWD: Status = make_status(
 
 def _with_agents(status: Status) -> Status:
     """Add three agents, of which one is not reporting and one disagrees on one endpoint."""
-    found = []
+    views = []
     votes = bytearray(status.agents[0].report.votes)  # type: ignore[union-attr]
     for name in AGENTS:
         view = agent(name, status.monitors, bytes(votes))
         if name == "ams-3":
             view = replace(view, fresh=False, seen_mono=1000.0 - 94, sentence="silent for 94 s")
-        found.append(view)
+        views.append(view)
     assert {*votes} <= {UP, DOWN, UNKNOWN}
-    return replace(status, agents=tuple(found), recent=_recent(status))
+    return replace(status, agents=tuple(views), recent=_recent_votes(status))
 
 
-def _recent(status: Status) -> RecentVotes:
+def _recent_votes(status: Status) -> RecentVotes:
     """Build the recent votes: failed endpoints were up until their failure, and one flapped."""
-    since = {
+    down_since = {
         endpoint.monitor_index: endpoint.since_wall
         for view in status.loadbalancers.values()
         for endpoint in view.endpoints
         if endpoint.verdict.state == "down"
     }
-    flapping = status.monitors.index_of[Monitor.from_url("https://192.0.2.13:443")]
-    recent = RecentVotes()
+    flapping_index = status.monitors.index_of[Monitor.from_url("https://192.0.2.13:443")]
+    recent_votes = RecentVotes()
     for ago_s in range(1200, -1, -10):
         wall = NOW_WALL - ago_s
         votes = bytearray([UP] * len(status.monitors))
-        for index, down_wall in since.items():
+        for index, down_wall in down_since.items():
             assert index is not None
             votes[index] = DOWN if wall >= down_wall else UP
-        votes[flapping] = DOWN if ago_s in (430, 440, 200) else UP
-        told = {name: bytes(votes) for name in AGENTS[:2]}
-        recent = recent.with_votes({**told, AGENTS[2]: b""}, status.monitors, wall)
-    return recent
+        votes[flapping_index] = DOWN if ago_s in (430, 440, 200) else UP
+        votes_by_agent = {name: bytes(votes) for name in AGENTS[:2]}
+        recent_votes = recent_votes.with_votes(
+            {**votes_by_agent, AGENTS[2]: b""}, status.monitors, wall
+        )
+    return recent_votes
 
 
-CROWD = _with_agents(CROWD)
+BUSY_STATUS = _with_agents(BUSY_STATUS)
 PAUSE = Pause("", "INC-4471 move of the data centre", "kim", NOW_WALL - 300, NOW_WALL + 1500)
-PAUSED = replace(
-    CROWD, operator=OperatorState(overrides={DRAINED.key: DRAINED}, pauses={"": PAUSE})
+PAUSED_STATUS = replace(
+    BUSY_STATUS,
+    operator=OperatorState(overrides={DRAIN_OVERRIDE.key: DRAIN_OVERRIDE}, pauses={"": PAUSE}),
 )
-APPROVED = Approval("5f1c9a02", "kim", NOW_WALL)
+APPROVAL = Approval("5f1c9a02", "kim", NOW_WALL)
 
-RAFT = ClusterView(
+RAFT_VIEW = ClusterView(
     cluster_id="c1",
     role="leader",
     term=42,
@@ -295,13 +298,13 @@ RAFT = ClusterView(
     ),
 )
 LONG_IDS = ("identifier_1", "identifier_2", "identifier_3")
-LONG = replace(
-    RAFT,
+LONG_IDS_VIEW = replace(
+    RAFT_VIEW,
     leader=(LONG_IDS[0], "10.20.1.5:3648"),
-    members=tuple(replace(m, id=i) for m, i in zip(RAFT.members, LONG_IDS, strict=False)),
+    members=tuple(replace(m, id=i) for m, i in zip(RAFT_VIEW.members, LONG_IDS, strict=False)),
 )
 """Members whose IDs share a prefix and fill their column; the third voter is down."""
-K8S = ClusterView(
+K8S_VIEW = ClusterView(
     role="standby",
     term=12,
     leader=("dnslb-7d9f-x2x1", ""),
@@ -320,18 +323,18 @@ K8S = ClusterView(
         MemberView("fra-1", "", "voter", "standby", True, "0.1.0", "abcdef0123"),
     ),
 )
-SINGLE = replace(
+SINGLETON_VIEW = replace(
     SINGLETON_CLUSTER,
     leader=("fra-1", ""),
     members=(replace(SINGLETON_CLUSTER.members[0], id="fra-1"),),
 )
-CLUSTERS = {"raft": RAFT, "long": LONG, "k8s": K8S, "singleton": SINGLE}
+CLUSTERS = {"raft": RAFT_VIEW, "long": LONG_IDS_VIEW, "k8s": K8S_VIEW, "singleton": SINGLETON_VIEW}
 
 
-def info(election: str = "singleton") -> InstanceInfo:
+def instance_info(election: str = "singleton") -> InstanceInfo:
     """Describe the watched instance. With ``long``, it uses Raft and has the widest header."""
     if election == "long":
-        return replace(info("raft"), instance_id=LONG_IDS[0], fenced=False)
+        return replace(instance_info("raft"), instance_id=LONG_IDS[0], fenced=False)
     return replace(
         INSTANCE_INFO,
         instance_id="fra-1",

@@ -19,7 +19,7 @@ from dnslbctl.client import Client, RemoteClient
 from dnslbctl.console.connection import DaemonConnection
 from dnslbctl.tls import Credentials
 from tests.dnslbctl.console.actions import reset_view, submit, to_endpoint
-from tests.dnslbctl.console.driver import ConsoleDriver, driven
+from tests.dnslbctl.console.driver import ConsoleDriver, run_console_async
 from tests.dnslbctl.console.tmux import CONSOLE_COMMAND, Tmux
 from tests.programs import require_program
 from tests.system.harness import ZONE
@@ -33,15 +33,15 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
     zones = tmp_path / "zones"
     zones.mkdir()
     (zones / "example.org.zone").write_text(ZONE)
-    publisher = f'provider = "file"\nfile-dir = "{zones}"\nfile-shared = true\n'
-    made = Cluster(
-        tmp_path, publisher=publisher, endpoints=3, lb='up-after = 0.2\nmax-withdraw = "30%"'
+    provider_toml = f'provider = "file"\nfile-dir = "{zones}"\nfile-shared = true\n'
+    new_cluster = Cluster(
+        tmp_path, publisher=provider_toml, endpoints=3, lb='up-after = 0.2\nmax-withdraw = "30%"'
     )
-    yield made
-    made.close()
+    yield new_cluster
+    new_cluster.close()
 
 
-def found(cluster: Cluster) -> None:
+def bootstrap(cluster: Cluster) -> None:
     cluster.start("m1", "-raft-bootstrap")
     cluster.start("m2")
     cluster.start("m3")
@@ -49,7 +49,7 @@ def found(cluster: Cluster) -> None:
     cluster.leader()
 
 
-def answer(cluster: Cluster) -> set[str]:
+def published_octets(cluster: Cluster) -> set[str]:
     """Return the last octets of www's addresses in the zone file."""
     path = cluster.directory / "zones" / "example.org.zone"
     zone = dns.zone.from_file(str(path), origin="example.org.", relativize=False)
@@ -65,17 +65,17 @@ def configuration_index(cluster: Cluster) -> str:
     return str(cluster.json("m1", "raft", "get_configuration")["index"])
 
 
-async def until_index(driver: ConsoleDriver, cluster: Cluster) -> None:
+async def wait_for_index(driver: ConsoleDriver, cluster: Cluster) -> None:
     """Wait until the form has the index of the active configuration."""
     index = configuration_index(cluster)
-    await driver.until(lambda: driver.form.query_one("#previous_index", Input).value == index)
+    await driver.wait_until(lambda: driver.form.query_one("#previous_index", Input).value == index)
 
 
-async def obey(driver: ConsoleDriver, *told: str) -> None:
+async def submit_and_expect(driver: ConsoleDriver, *texts: str) -> None:
     await submit(driver)
-    await driver.until_shown(*told, "Close")
+    await driver.wait_text(*texts, "Close")
     await driver.press("enter")
-    assert driver.forms == 0
+    assert driver.form_count == 0
 
 
 async def add(driver: ConsoleDriver, cluster: Cluster, key: str, name: str) -> None:
@@ -83,151 +83,161 @@ async def add(driver: ConsoleDriver, cluster: Cluster, key: str, name: str) -> N
     await driver.write(name)
     await driver.press("tab")
     await driver.write(cluster[name].address)
-    await until_index(driver, cluster)
+    await wait_for_index(driver, cluster)
 
 
-def standing(driver: ConsoleDriver) -> dict[str, tuple[str, str]]:
+def member_roles(driver: ConsoleDriver) -> dict[str, tuple[str, str]]:
     return {m["id"]: (m["role"], m["suffrage"]) for m in driver.console.model.members}
 
 
 def leader(driver: ConsoleDriver) -> str | None:
-    known = driver.console.model.status["leader"]
-    return known["id"] if known else None
+    leader_info = driver.console.model.status["leader"]
+    return leader_info["id"] if leader_info else None
 
 
-LEADS, FOLLOWS, SEES = ("leader", "voter"), ("follower", "voter"), ("follower", "nonvoter")
+LEADER, FOLLOWER, NONVOTER = ("leader", "voter"), ("follower", "voter"), ("follower", "nonvoter")
 
 
 async def change_members(driver: ConsoleDriver, cluster: Cluster) -> None:
-    await driver.until_shown("leader m1 (here)", "voters 1/1")
+    await driver.wait_text("leader m1 (here)", "voters 1/1")
     await add(driver, cluster, "a", "m2")
-    await driver.until_shown("voters 1 → 2, quorum 1 → 2")
-    await obey(driver, "m2 is now a voter")
+    await driver.wait_text("voters 1 → 2, quorum 1 → 2")
+    await submit_and_expect(driver, "m2 is now a voter")
     await add(driver, cluster, "n", "m3")
-    await obey(driver, "m3 is now a non-voter")
-    await driver.until(lambda: standing(driver) == {"m1": LEADS, "m2": FOLLOWS, "m3": SEES})
+    await submit_and_expect(driver, "m3 is now a non-voter")
+    await driver.wait_until(
+        lambda: member_roles(driver) == {"m1": LEADER, "m2": FOLLOWER, "m3": NONVOTER}
+    )
     await driver.press("a")
     assert driver.form.values()["id"] == "m3", "the non-voter that is there is proposed"
-    await until_index(driver, cluster)
-    await obey(driver, "m3 is now a voter")
+    await wait_for_index(driver, cluster)
+    await submit_and_expect(driver, "m3 is now a voter")
     await driver.press("3", "g", "down", "t")
-    await driver.until_shown(f"leadership-transfer-to-server m2 {cluster['m2'].address}")
-    await obey(driver, "m2 is now the leader (term")
-    await driver.until_shown("leader m2")
-    await driver.until(lambda: standing(driver) == {"m1": FOLLOWS, "m2": LEADS, "m3": FOLLOWS})
+    await driver.wait_text(f"leadership-transfer-to-server m2 {cluster['m2'].address}")
+    await submit_and_expect(driver, "m2 is now the leader (term")
+    await driver.wait_text("leader m2")
+    await driver.wait_until(
+        lambda: member_roles(driver) == {"m1": FOLLOWER, "m2": LEADER, "m3": FOLLOWER}
+    )
     await driver.press("g", "t", "left", "left", "right", "right")
     await driver.press("escape", "1", "t")
-    await driver.until_shown("m2 steps down, and", "becomes the leader")
-    await obey(driver, "is now the leader (term")
-    await driver.until(lambda: standing(driver)["m2"] == FOLLOWS)
+    await driver.wait_text("m2 steps down, and", "becomes the leader")
+    await submit_and_expect(driver, "is now the leader (term")
+    await driver.wait_until(lambda: member_roles(driver)["m2"] == FOLLOWER)
     await driver.press("3", "g", "down", "m")
-    await until_index(driver, cluster)
+    await wait_for_index(driver, cluster)
     await driver.write("y")
-    await obey(driver, "m2 was demoted to non-voter")
+    await submit_and_expect(driver, "m2 was demoted to non-voter")
     await driver.press("r")
-    await until_index(driver, cluster)
+    await wait_for_index(driver, cluster)
     await driver.write("y")
-    await obey(driver, "m2 was removed from the cluster")
-    await driver.until(lambda: "m2" not in standing(driver))
+    await submit_and_expect(driver, "m2 was removed from the cluster")
+    await driver.wait_until(lambda: "m2" not in member_roles(driver))
     await driver.console.commands.action_snapshot()
     await driver.settle()
-    await obey(driver, "snapshot written")
+    await submit_and_expect(driver, "snapshot written")
 
 
 # Each order of membership is also given to a double, and two of them to a cluster in tmux.
 @pytest.mark.long
 def test_members_are_added_removed_and_leadership_is_transferred(cluster: Cluster) -> None:
-    found(cluster)
+    bootstrap(cluster)
 
-    async def hand(driver: ConsoleDriver) -> None:
+    async def scenario(driver: ConsoleDriver) -> None:
         await change_members(driver, cluster)
 
-    asyncio.run(driven(DaemonConnection([Client(str(cluster["m1"].socket), 10.0)]), hand))
+    asyncio.run(
+        run_console_async(DaemonConnection([Client(str(cluster["m1"].socket), 10.0)]), scenario)
+    )
 
 
 async def decide_at_a_follower(driver: ConsoleDriver, cluster: Cluster) -> None:
     """View and decide the leader's held change at a follower."""
-    await driver.until_shown("leader m1", "voters 3/3")
+    await driver.wait_text("leader m1", "voters 3/3")
     assert not driver.console.model.members[0]["self"]
-    await driver.until(lambda: [m["reached"] for m in driver.console.model.members] == [True] * 3)
+    await driver.wait_until(
+        lambda: [m["reached"] for m in driver.console.model.members] == [True] * 3
+    )
     cluster.endpoints[0].down()
     cluster.endpoints[1].down()
     await driver.press("1")
-    await driver.until_shown("ACTION REQUIRED", "Changes (1 held)", "✗ CRITICAL")
+    await driver.wait_text("ACTION REQUIRED", "Changes (1 held)", "✗ CRITICAL")
     await driver.press("g", "x", "right")
-    await driver.until_shown("Review a held change", "www.example.org A", "dnslbctl approve")
+    await driver.wait_text("Review a held change", "www.example.org A", "dnslbctl approve")
     await driver.press("tab")
     await driver.write("y")
     await submit(driver)
-    await driver.until_shown("Close")
+    await driver.wait_text("Close")
     await reset_view(driver)
     head = driver.console.model.lbs["www.example.org"].head
-    await driver.until(lambda: head["published"] == ["192.0.2.3"] or _published(driver) == 1)
+    await driver.wait_until(
+        lambda: head["published"] == ["192.0.2.3"] or _published_count(driver) == 1
+    )
     for endpoint in cluster.endpoints[:2]:
         endpoint.up()
-    await driver.until_shown("UNVERIFIED")
+    await driver.wait_text("UNVERIFIED")
     await to_endpoint(driver, "192.0.2.3")
     await driver.press("d")
     await driver.write("disk swap")
     # The reply may show the address still in DNS: a machine that stalled withdraws later.
-    await obey(driver, "drained")
-    await in_thread(lambda: cluster.wait(lambda: answer(cluster) == {"1", "2"}))
+    await submit_and_expect(driver, "drained")
+    await in_thread(lambda: cluster.wait(lambda: published_octets(cluster) == {"1", "2"}))
     await driver.press("w")
-    await driver.until_shown("Drained by root until", '(reason "disk swap")')
+    await driver.wait_text("Drained by root until", '(reason "disk swap")')
     await driver.press("escape", "c")
-    await obey(driver)
-    await in_thread(lambda: cluster.wait(lambda: answer(cluster) == {"1", "2", "3"}))
+    await submit_and_expect(driver)
+    await in_thread(lambda: cluster.wait(lambda: published_octets(cluster) == {"1", "2", "3"}))
     await reset_view(driver)
     await driver.press("p")
     await driver.write("move")
     await submit(driver)
-    await driver.until_shown("Close")
+    await driver.wait_text("Close")
     await driver.press("enter")
-    await driver.until_shown("PAUSED: ALL DNS UPDATES by root")
+    await driver.wait_text("PAUSED: ALL DNS UPDATES by root")
     await driver.press("p")
     await submit(driver)
-    await driver.until_shown("Close")
+    await driver.wait_text("Close")
     await driver.press("enter")
-    await driver.until_shown("UNVERIFIED")
+    await driver.wait_text("UNVERIFIED")
 
 
-def _published(driver: ConsoleDriver) -> int:
+def _published_count(driver: ConsoleDriver) -> int:
     return len(driver.console.model.lbs["www.example.org"].head["published"] or ())
 
 
-async def hang(driver: ConsoleDriver, cluster: Cluster) -> None:
+async def pause_member(driver: ConsoleDriver, cluster: Cluster) -> None:
     """Pause the watched member, so that its socket exists but sends nothing."""
     cluster.send_signal("m2", signal.SIGSTOP)
     try:
         # Not in one piece on the screen where the path of its socket is long.
-        await driver.until(lambda: "has not responded" in " ".join(driver.text.split()))
-        await driver.until_shown("STALE")
+        await driver.wait_until(lambda: "has not responded" in " ".join(driver.text.split()))
+        await driver.wait_text("STALE")
         await driver.press("p")
-        await driver.until_shown("commands are disabled: no connection")
-        assert driver.forms == 0
+        await driver.wait_text("commands are disabled: no connection")
+        assert driver.form_count == 0
     finally:
         cluster.send_signal("m2", signal.SIGCONT)
-    await driver.until(lambda: not driver.console.feed.offline)
-    await driver.until_shown("UNVERIFIED", "voters 3/3")
+    await driver.wait_until(lambda: not driver.console.feed.offline)
+    await driver.wait_text("UNVERIFIED", "voters 3/3")
 
 
-async def lose_members(driver: ConsoleDriver, cluster: Cluster) -> None:
+async def stop_members(driver: ConsoleDriver, cluster: Cluster) -> None:
     """Kill the leader and another member; the survivor reports that, and accepts no commands."""
     await in_thread(lambda: cluster.stop("m1", signal.SIGKILL))
-    await driver.until(lambda: "leader m2" in driver.text or "leader m3" in driver.text)
-    await driver.until_shown("voters 2/3", "failure tolerance 0")
+    await driver.wait_until(lambda: "leader m2" in driver.text or "leader m3" in driver.text)
+    await driver.wait_text("voters 2/3", "failure tolerance 0")
     await driver.press("3")
-    await driver.until_shown("✗ unreachable")
+    await driver.wait_text("✗ unreachable")
     await in_thread(lambda: cluster.stop("m3", signal.SIGKILL))
-    await driver.until_shown("NO LEADER", "DNS is not being updated")
-    await driver.until_shown("voters 1/3, no quorum")
+    await driver.wait_text("NO LEADER", "DNS is not being updated")
+    await driver.wait_text("voters 1/3, no quorum")
     await driver.press("2", "g", "down", "d")
     await driver.write("too late")
-    await driver.until_shown("✗ there is no leader", "input")
+    await driver.wait_text("✗ there is no leader", "input")
     assert driver.form.query_one("#do", Button).disabled
     await reset_view(driver)
     cluster.start("m3")
-    await driver.until_shown("leader m", "voters 2/3")
+    await driver.wait_text("leader m", "voters 2/3")
 
 
 def test_console_on_follower_runs_commands_and_survives_leader_loss(
@@ -237,13 +247,13 @@ def test_console_on_follower_runs_commands_and_survives_leader_loss(
     cluster.bootstrap()
     cluster.leader()
 
-    async def hand(driver: ConsoleDriver) -> None:
+    async def scenario(driver: ConsoleDriver) -> None:
         await decide_at_a_follower(driver, cluster)
-        await hang(driver, cluster)
-        await lose_members(driver, cluster)
+        await pause_member(driver, cluster)
+        await stop_members(driver, cluster)
 
     client = DaemonConnection([Client(str(cluster["m2"].socket), 10.0)])
-    asyncio.run(driven(client, hand, size=(100, 30)))
+    asyncio.run(run_console_async(client, scenario, size=(100, 30)))
 
 
 @pytest.mark.long
@@ -257,97 +267,97 @@ def test_remote_console_fails_over_to_next_member(tmp_path: Path, cluster: Clust
     clients = [RemoteClient(s.address, 5.0, credentials) for s in cluster.member_hosts.values()]
     client = DaemonConnection(clients)
 
-    async def hand(driver: ConsoleDriver) -> None:
-        await driver.until_shown("leader m1 (here)")
+    async def scenario(driver: ConsoleDriver) -> None:
+        await driver.wait_text("leader m1 (here)")
         await driver.press("2", "g", "down", "d")
         await driver.write("disk swap")
         await in_thread(lambda: cluster.stop("m1", signal.SIGKILL))
-        await driver.until(lambda: driver.console.model.status["instance_id"] != "m1")
-        await driver.until(lambda: leader(driver) in ("m2", "m3"))
-        await driver.until_shown("healthy endpoints drop from 3 to 2")
-        await obey(driver, "drained")
+        await driver.wait_until(lambda: driver.console.model.status["instance_id"] != "m1")
+        await driver.wait_until(lambda: leader(driver) in ("m2", "m3"))
+        await driver.wait_text("healthy endpoints drop from 3 to 2")
+        await submit_and_expect(driver, "drained")
         assert driver.console.model.overrides[0]["by"] == "eve"
 
-    asyncio.run(driven(client, hand))
+    asyncio.run(run_console_async(client, scenario))
 
 
 @pytest.fixture
 def tmux(tmp_path: Path, cluster: Cluster) -> Iterator[Tmux]:
     require_program("tmux")
-    found(cluster)
+    bootstrap(cluster)
     cluster.raft("m1", "add_voter", "m2", cluster["m2"].address, "0")
-    made = Tmux(tmp_path, *CONSOLE_COMMAND, "--socket", str(cluster["m1"].socket))
-    yield made
-    made.close()
+    session = Tmux(tmp_path, *CONSOLE_COMMAND, "--socket", str(cluster["m1"].socket))
+    yield session
+    session.close()
 
 
 @pytest.mark.long
 def test_console_in_tmux_handles_sequence_of_incidents(tmux: Tmux, cluster: Cluster) -> None:
     """It runs in sequence the incidents that test_incidents.py tests separately."""
-    tmux.until_shown("UNVERIFIED", "leader m1 (here)", "voters 2/2", "no alerts")
-    cluster.wait(lambda: answer(cluster) == {"1", "2", "3"})
+    tmux.wait_text("UNVERIFIED", "leader m1 (here)", "voters 2/2", "no alerts")
+    cluster.wait(lambda: published_octets(cluster) == {"1", "2", "3"})
 
     tmux.keys("a")
     tmux.write("m3")
     tmux.keys("Tab")
     tmux.write(cluster["m3"].address)
-    tmux.until_shown("voters 2 → 3, quorum 2 → 2", f"add-voter m3 {cluster['m3'].address}")
+    tmux.wait_text("voters 2 → 3, quorum 2 → 2", f"add-voter m3 {cluster['m3'].address}")
     tmux.keys("Tab", "Tab", "Tab", "Enter")
-    tmux.until_shown("m3 is now a voter")
+    tmux.wait_text("m3 is now a voter")
     tmux.keys("Enter", "3")
-    tmux.until_shown("voters 3/3", "3 of 3 voters up; quorum 2, failure tolerance 1")
+    tmux.wait_text("voters 3/3", "3 of 3 voters up; quorum 2, failure tolerance 1")
     tmux.keys("G", "t")
-    tmux.until_shown("Transfer leadership", "m1 steps down, and m3 becomes the leader")
+    tmux.wait_text("Transfer leadership", "m1 steps down, and m3 becomes the leader")
     tmux.keys("Enter", "Enter")
-    tmux.until_shown("m3 is now the leader (term")
+    tmux.wait_text("m3 is now the leader (term")
     tmux.keys("Enter", "2")
-    tmux.until_shown("leader m3", "www.example.org", "192.0.2.1", "✓ up", "✓ 3/3 up")
+    tmux.wait_text("leader m3", "www.example.org", "192.0.2.1", "✓ up", "✓ 3/3 up")
 
     cluster.endpoints[2].down()
-    tmux.until_shown("▲ 2/3 up", "✗ down")
-    cluster.wait(lambda: answer(cluster) == {"1", "2"})
+    tmux.wait_text("▲ 2/3 up", "✗ down")
+    cluster.wait(lambda: published_octets(cluster) == {"1", "2"})
     cluster.endpoints[2].up()
     # While agents disagree on the third endpoint, it stands above the others.
-    tmux.until(
+    tmux.wait_until(
         lambda screen: "✓ 3/3 up" in screen and screen.find("192.0.2.1") < screen.find("192.0.2.3")
     )
 
     tmux.keys("g")
-    tmux.until(lambda screen: ">   192.0.2.1 " in screen)
+    tmux.wait_until(lambda screen: ">   192.0.2.1 " in screen)
     tmux.keys("d")
-    tmux.until_shown("Drain", "healthy endpoints drop from 3 to 2", "enter a reason")
+    tmux.wait_text("Drain", "healthy endpoints drop from 3 to 2", "enter a reason")
     tmux.write("disk swap")
-    tmux.until_shown("--reason 'disk swap' --for 2h")
+    tmux.wait_text("--reason 'disk swap' --for 2h")
     tmux.keys("Down", "Down", "Down", "Enter")
-    tmux.until_shown("drained", "Close")
-    cluster.wait(lambda: answer(cluster) == {"2", "3"})
+    tmux.wait_text("drained", "Close")
+    cluster.wait(lambda: published_octets(cluster) == {"2", "3"})
     tmux.keys("Enter")
-    tmux.until_shown("‖ drained", "out")
-    (order,) = cluster.json("m2", "overrides")
-    assert (order["kind"], order["reason"]) == ("drain", "disk swap")
+    tmux.wait_text("‖ drained", "out")
+    (override,) = cluster.json("m2", "overrides")
+    assert (override["kind"], override["reason"]) == ("drain", "disk swap")
 
     tmux.resize(200, 60)
-    tmux.until_shown("1 Now", "2 Endpoints", "3 Members", "4 Changes", "5 Events", "✓ applied")
+    tmux.wait_text("1 Now", "2 Endpoints", "3 Members", "4 Changes", "5 Events", "✓ applied")
     tmux.resize(80, 24)
-    tmux.until(lambda screen: "5 Events ─" not in screen)
-    come_back(tmux, cluster)
+    tmux.wait_until(lambda screen: "5 Events ─" not in screen)
+    check_reconnect(tmux, cluster)
     tmux.keys("q")
-    assert "left with 0" in tmux.until_shown("left with")
+    assert "left with 0" in tmux.wait_text("left with")
 
 
-def come_back(tmux: Tmux, cluster: Cluster) -> None:
+def check_reconnect(tmux: Tmux, cluster: Cluster) -> None:
     """Kill the watched member, and restart it."""
     cluster.stop("m1")
-    tmux.until_shown("STALE", "NO CONNECTION", "‖ drained")
+    tmux.wait_text("STALE", "NO CONNECTION", "‖ drained")
     tmux.keys("d")
-    tmux.until_shown("commands are disabled: no connection")
+    tmux.wait_text("commands are disabled: no connection")
     cluster.start("m1")
-    tmux.until(lambda screen: "NO CONNECTION" not in screen and "STALE" not in screen)
-    tmux.until_shown("UNVERIFIED")
+    tmux.wait_until(lambda screen: "NO CONNECTION" not in screen and "STALE" not in screen)
+    tmux.wait_text("UNVERIFIED")
     tmux.keys("d")
-    tmux.until_shown("clear the drain", "health checks apply again")
+    tmux.wait_text("clear the drain", "health checks apply again")
     tmux.keys("Enter", "Enter")
-    tmux.until_shown("Close")
-    cluster.wait(lambda: answer(cluster) == {"1", "2", "3"})
+    tmux.wait_text("Close")
+    cluster.wait(lambda: published_octets(cluster) == {"1", "2", "3"})
     tmux.keys("Enter")
-    tmux.until(lambda screen: "Close" not in screen)
+    tmux.wait_until(lambda screen: "Close" not in screen)

@@ -15,7 +15,7 @@ from dnslb.model.election.cluster import ClusterView
 from dnslbctl import client as control_api
 from dnslbctl.client import Broken, Client, NoLeader, Refused, Unreached
 from dnslbctl.console.connection import DaemonConnection
-from tests.dnslbctl.console.fault_proxy import wire
+from tests.dnslbctl.console.fault_proxy import fault_proxy
 from tests.dnslbctl.daemon import running_daemon
 from tests.doubles.operations import entry, ep, lb, make_status
 
@@ -76,19 +76,19 @@ def test_interrupted_connection_is_reported(
     with running_daemon(tmp_path / "s", STATUS) as daemon:
 
         async def watch() -> None:
-            async with wire(tmp_path / "w", daemon.path) as proxy:
+            async with fault_proxy(tmp_path / "w", daemon.path) as proxy:
                 client = DaemonConnection([Client(str(proxy.path), 10.0)])
                 async with aclosing(client.watch()) as events:
                     await anext(events)
-                    proxy.hold()
+                    proxy.pause()
                     with pytest.raises(Broken, match=r"has not responded for 0\.3 s"):
                         await consume_events(events)
-                proxy.release()
-                proxy.cut_at = "POST /v1/commands"
+                proxy.resume()
+                proxy.disconnect_on = "POST /v1/commands"
                 with pytest.raises(Unreached, match="may or may not have been executed"):
                     await client.post("/commands", {"kind": "sync"})
                 assert len(daemon.fake_ops.commands) == 1
-                await proxy.cut()
+                await proxy.disconnect()
                 with pytest.raises(Unreached, match="does not exist"):
                     await client.get("/status")
 

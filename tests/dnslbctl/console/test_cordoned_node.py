@@ -7,8 +7,8 @@ from dataclasses import replace
 from dnslb.advice.cordons import uncordon_advice
 from dnslb.model.operator_commands import Cordon
 from tests.control.previews import preview
-from tests.dnslbctl.console.driver import ConsoleDriver, drive
-from tests.dnslbctl.console.sample_data import CROWD
+from tests.dnslbctl.console.driver import ConsoleDriver, run_console
+from tests.dnslbctl.console.sample_data import BUSY_STATUS
 from tests.dnslbctl.daemon import Daemon
 from tests.doubles.operations import ep, lb
 
@@ -16,7 +16,8 @@ EDGE_NAME = "edge.example.org"
 CORDON = Cordon.of(EDGE_NAME, "192.0.2.77", "edge-1")
 DRAINED_ENDPOINT = ep("tcp://192.0.2.77:80", override=CORDON, counts_as="drained", published=False)
 STATUS = replace(
-    CROWD, loadbalancers={EDGE_NAME: lb(EDGE_NAME, ep("tcp://192.0.2.78:80"), DRAINED_ENDPOINT)}
+    BUSY_STATUS,
+    loadbalancers={EDGE_NAME: lb(EDGE_NAME, ep("tcp://192.0.2.78:80"), DRAINED_ENDPOINT)},
 )
 
 
@@ -27,14 +28,16 @@ def test_console_names_the_cordon_and_points_to_kubectl(daemon: Daemon) -> None:
         await driver.press("2", "slash")
         await driver.write("drained")
         await driver.press("enter", "down")
-        await driver.until_shown("drained by Kubernetes, until uncordoned", "edge-1 is cordoned")
+        await driver.wait_text("drained by Kubernetes, until uncordoned", "edge-1 is cordoned")
         await driver.press("c")
-        await driver.until(
-            lambda: any("kubectl uncordon edge-1" in notification for notification in driver.told)
+        await driver.wait_until(
+            lambda: any(
+                "kubectl uncordon edge-1" in notification for notification in driver.notifications
+            )
         )
-        assert any("being removed" in notification for notification in driver.told)
+        assert any("being removed" in notification for notification in driver.notifications)
 
-    drive(daemon.path, interact, size=(200, 50))
+    run_console(daemon.path, interact, size=(200, 50))
     assert daemon.fake_ops.commands == []
 
 

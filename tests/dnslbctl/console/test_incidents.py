@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.api.codec import from_time
-from tests.dnslbctl.console.live_cluster import NAMES, WATCHED, LiveCluster
+from tests.dnslbctl.console.live_cluster import NAMES, WATCHED_MEMBER, LiveCluster
 from tests.dnslbctl.console.tmux import CONSOLE_COMMAND, Tmux
 from tests.dnslbctl.console.tmux_viewer import TmuxViewer, environ
 from tests.patience import WAIT_TIMEOUT_S
@@ -37,186 +37,202 @@ def cluster() -> Iterator[LiveCluster]:
 
 
 @pytest.fixture
-def live(cluster: LiveCluster) -> LiveCluster:
+def live_cluster(cluster: LiveCluster) -> LiveCluster:
     cluster.repair()
     return cluster
 
 
 @pytest.fixture
-def watch(live: LiveCluster, request: pytest.FixtureRequest) -> Iterator[TmuxViewer]:
+def open_viewer(live_cluster: LiveCluster, request: pytest.FixtureRequest) -> Iterator[TmuxViewer]:
     """Open a new console for each test.
 
     A shared one could still have a dialog open, which its screen does not reliably show while it
     is being resized.
     """
-    socket = live.cluster[WATCHED].socket
-    tmux = Tmux(live.directory, *CONSOLE_COMMAND, "--socket", str(socket), **environ())
+    socket = live_cluster.cluster[WATCHED_MEMBER].socket
+    tmux = Tmux(live_cluster.directory, *CONSOLE_COMMAND, "--socket", str(socket), **environ())
     try:
-        tmux.until_shown("UNVERIFIED", "voters 3/3")
+        tmux.wait_text("UNVERIFIED", "voters 3/3")
         yield TmuxViewer(tmux, request.node.name.removeprefix("test_").replace("_", "-"))
     finally:
         tmux.close()
 
 
-def test_failed_endpoint_is_shown_with_explanation(live: LiveCluster, watch: TmuxViewer) -> None:
-    live.servers.close("127.0.2.3")
-    watch.wait_for_text(
+def test_failed_endpoint_is_shown_with_explanation(
+    live_cluster: LiveCluster, open_viewer: TmuxViewer
+) -> None:
+    live_cluster.servers.close("127.0.2.3")
+    open_viewer.wait_for_text(
         "DEGRADED", "39/40", f"127.0.2.3 in {WWW} failed and was withdrawn", "11 of 12"
     )
-    watch.press("w", f"dnslbctl why {WWW}", "127.0.2.3")
+    open_viewer.press("w", f"dnslbctl why {WWW}", "127.0.2.3")
 
 
 def test_agent_reporting_all_down_is_shown_with_repair_steps(
-    live: LiveCluster, watch: TmuxViewer
+    live_cluster: LiveCluster, open_viewer: TmuxViewer
 ) -> None:
-    live.servers.ignored_marker = b"X-Member: m3\r\n"
-    watch.wait_for_text("ACTION REQUIRED", "m3 reports all endpoints down", "the host of agent m3")
-    watch.press(
+    live_cluster.servers.ignored_marker = b"X-Member: m3\r\n"
+    open_viewer.wait_for_text(
+        "ACTION REQUIRED", "m3 reports all endpoints down", "the host of agent m3"
+    )
+    open_viewer.press(
         "x", "on m3 (localhost): test an endpoint that other agents report as up", "> curl -vk"
     )
 
 
-def test_mass_outage_is_shown_with_held_changes(live: LiveCluster, watch: TmuxViewer) -> None:
-    live.cluster.wait(lambda: live.withdrawn() == 0)
-    live.servers.close(
+def test_mass_outage_is_shown_with_held_changes(
+    live_cluster: LiveCluster, open_viewer: TmuxViewer
+) -> None:
+    live_cluster.cluster.wait(lambda: live_cluster.withdrawal_count() == 0)
+    live_cluster.servers.close(
         *(a for addresses in NAMES.values() for a in addresses[: len(addresses) * 2 // 3])
     )
-    watch.wait_for_text(
+    open_viewer.wait_for_text(
         "ACTION REQUIRED",
         "15/40",
         "CRITICAL",
         "25 of 40 endpoints failed;",
         "5 withdrawals",
     )
-    watch.tmux.until_shown("x Review")
-    watch.press("x", "dnslbctl drop")
+    open_viewer.tmux.wait_text("x Review")
+    open_viewer.press("x", "dnslbctl drop")
 
 
-def test_external_record_edit_is_shown(live: LiveCluster, watch: TmuxViewer) -> None:
-    live.edit(WWW, "127.0.2.1", "192.0.2.66")
-    live.cluster.wait(lambda: live.published(WWW) == NAMES[WWW])
-    watch.wait_for_text(f"{WWW} A was changed outside dnslb")
-    watch.press("4", WWW, "-1 +11 addresses")
+def test_external_record_edit_is_shown(live_cluster: LiveCluster, open_viewer: TmuxViewer) -> None:
+    live_cluster.edit(WWW, "127.0.2.1", "192.0.2.66")
+    live_cluster.cluster.wait(lambda: live_cluster.published_ips(WWW) == NAMES[WWW])
+    open_viewer.wait_for_text(f"{WWW} A was changed outside dnslb")
+    open_viewer.press("4", WWW, "-1 +11 addresses")
 
 
-def test_killed_leader_is_shown_with_repair_steps(live: LiveCluster, watch: TmuxViewer) -> None:
-    leader = live.kill_leader()
-    watch.wait_for_text(
+def test_killed_leader_is_shown_with_repair_steps(
+    live_cluster: LiveCluster, open_viewer: TmuxViewer
+) -> None:
+    leader = live_cluster.kill_leader()
+    open_viewer.wait_for_text(
         "ACTION REQUIRED", "voters 2/3", "1 down", "is not responding to the leader"
     )
-    watch.press("x", f"on {leader} (localhost): start it", "> systemctl start dnslb")
-    watch.tmux.keys("Enter")
-    watch.press("3", "✗ unreachable", "failure tolerance 0")
+    open_viewer.press("x", f"on {leader} (localhost): start it", "> systemctl start dnslb")
+    open_viewer.tmux.keys("Enter")
+    open_viewer.press("3", "✗ unreachable", "failure tolerance 0")
 
 
-def test_lost_quorum_is_shown_with_repair_steps(live: LiveCluster, watch: TmuxViewer) -> None:
-    live.kill("m1", "m3")
-    watch.wait_for_text("NO LEADER", "no quorum", "DNS is not being updated")
-    watch.tmux.until_shown("m2 cannot find a leader")
-    watch.press("x", *(f"on {m} (localhost): start it" for m in ("m1", "m3")))
-    watch.tmux.keys("Enter")
-    watch.press("3", "✗ unreachable", "m1", "m3")
+def test_lost_quorum_is_shown_with_repair_steps(
+    live_cluster: LiveCluster, open_viewer: TmuxViewer
+) -> None:
+    live_cluster.kill("m1", "m3")
+    open_viewer.wait_for_text("NO LEADER", "no quorum", "DNS is not being updated")
+    open_viewer.tmux.wait_text("m2 cannot find a leader")
+    open_viewer.press("x", *(f"on {m} (localhost): start it" for m in ("m1", "m3")))
+    open_viewer.tmux.keys("Enter")
+    open_viewer.press("3", "✗ unreachable", "m1", "m3")
 
 
-def test_dns_server_outage_is_shown_with_repair_steps(live: LiveCluster, watch: TmuxViewer) -> None:
-    live.named.stop()
-    live.servers.close("127.0.4.4")
-    watch.wait_for_text("CRITICAL", "DNS updates are not possible")
-    watch.press("x", ": start BIND", "> systemctl start named")
+def test_dns_server_outage_is_shown_with_repair_steps(
+    live_cluster: LiveCluster, open_viewer: TmuxViewer
+) -> None:
+    live_cluster.named.stop()
+    live_cluster.servers.close("127.0.4.4")
+    open_viewer.wait_for_text("CRITICAL", "DNS updates are not possible")
+    open_viewer.press("x", ": start BIND", "> systemctl start named")
 
 
 def add(tmux: Tmux, address: str) -> str:
     """Fill in and submit the form, and return the refusal if there is one."""
-    tmux.until_shown("Add voter")
+    tmux.wait_text("Add voter")
     tmux.write("m4")
     tmux.keys("Tab")
     tmux.write(address)
-    tmux.until_shown(f"add-voter m4 {address}")
+    tmux.wait_text(f"add-voter m4 {address}")
     tmux.keys("Tab", "Tab", "Tab", "Enter")
-    screen = tmux.until(lambda screen: "m4 is now a voter" in screen or " ✗ " in screen)
+    screen = tmux.wait_until(lambda screen: "m4 is now a voter" in screen or " ✗ " in screen)
     return "" if "m4 is now a voter" in screen else " ".join(re.split(r"[\s│┃]+", screen))
 
 
-def test_a_fourth_member_is_added(live: LiveCluster, watch: TmuxViewer) -> None:
-    live.cluster.start("m4")
-    live.cluster.wait_ready("m4")
-    watch.press("a", "Add voter", "voters 3 → 4, quorum 2 → 3")
-    while (screen := add(watch.tmux, live.cluster["m4"].address)) and RETRYABLE_ERROR.search(
-        screen
-    ):
-        watch.close_overlay()
-        watch.tmux.keys("a")
-    watch.wait_for_text("m4 is now a voter")
-    watch.tmux.keys("Enter")
-    watch.press("3", "voters 4/4", "m4")
+def test_a_fourth_member_is_added(live_cluster: LiveCluster, open_viewer: TmuxViewer) -> None:
+    live_cluster.cluster.start("m4")
+    live_cluster.cluster.wait_ready("m4")
+    open_viewer.press("a", "Add voter", "voters 3 → 4, quorum 2 → 3")
+    while (
+        screen := add(open_viewer.tmux, live_cluster.cluster["m4"].address)
+    ) and RETRYABLE_ERROR.search(screen):
+        open_viewer.close_overlay()
+        open_viewer.tmux.keys("a")
+    open_viewer.wait_for_text("m4 is now a voter")
+    open_viewer.tmux.keys("Enter")
+    open_viewer.press("3", "voters 4/4", "m4")
 
 
-def test_endpoint_is_found_by_filter(watch: TmuxViewer) -> None:
-    watch.tmux.keys("2", "/")
-    watch.tmux.write("127.0.4.7")
-    watch.tmux.keys("Enter")
-    watch.wait_for_text("127.0.4.7 ", "filter: 127.0.4.7")
+def test_endpoint_is_found_by_filter(open_viewer: TmuxViewer) -> None:
+    open_viewer.tmux.keys("2", "/")
+    open_viewer.tmux.write("127.0.4.7")
+    open_viewer.tmux.keys("Enter")
+    open_viewer.wait_for_text("127.0.4.7 ", "filter: 127.0.4.7")
 
 
 def test_pause_is_shown_as_reason_for_unpublished_change(
-    live: LiveCluster, watch: TmuxViewer
+    live_cluster: LiveCluster, open_viewer: TmuxViewer
 ) -> None:
     args = ("pause", "--reason", "move of the data centre", "--for", "1h")
-    assert live.cluster.ctl(WATCHED, *args).returncode == 0
-    live.servers.close("127.0.2.5")
-    watch.wait_for_text("PAUSED", "move of the data centre", "resume.", "127.0.2.5")
-    watch.press("p", "Resume DNS updates", "-127.0.2.5")
+    assert live_cluster.cluster.ctl(WATCHED_MEMBER, *args).returncode == 0
+    live_cluster.servers.close("127.0.2.5")
+    open_viewer.wait_for_text("PAUSED", "move of the data centre", "resume.", "127.0.2.5")
+    open_viewer.press("p", "Resume DNS updates", "-127.0.2.5")
 
 
-def test_a_server_is_drained_and_the_drain_extended(live: LiveCluster, watch: TmuxViewer) -> None:
-    watch.tmux.keys("2", "/")
-    watch.tmux.write("127.0.5.2")
-    watch.tmux.keys("Enter", "Down")
-    watch.press("d", "Drain", "healthy endpoints drop from 6 to 5", "enter a reason")
-    watch.tmux.write("disk swap")
-    watch.tmux.until_shown("'disk swap' --for 2h")
-    watch.tmux.keys("Tab", "Tab", "Tab", "Enter")
-    watch.wait_for_text("drained", "Close")
-    watch.tmux.keys("Enter")
-    watch.wait_for_text("‖ drained", "out")
-    watch.press("d", "Drained", "disk swap", "extend the drain")
-    watch.tmux.keys("Right")
-    watch.tmux.until_shown("'disk swap' --for 2h")
-    watch.tmux.keys("Tab")
-    watch.tmux.write("4h")
-    watch.tmux.until_shown("'disk swap' --for 4h")
-    watch.tmux.keys("Tab", "Tab", "Tab", "Enter")
-    watch.wait_for_text("is drained until", "Close")
-    (override,) = live.cluster.json(WATCHED, "overrides")
+def test_a_server_is_drained_and_the_drain_extended(
+    live_cluster: LiveCluster, open_viewer: TmuxViewer
+) -> None:
+    open_viewer.tmux.keys("2", "/")
+    open_viewer.tmux.write("127.0.5.2")
+    open_viewer.tmux.keys("Enter", "Down")
+    open_viewer.press("d", "Drain", "healthy endpoints drop from 6 to 5", "enter a reason")
+    open_viewer.tmux.write("disk swap")
+    open_viewer.tmux.wait_text("'disk swap' --for 2h")
+    open_viewer.tmux.keys("Tab", "Tab", "Tab", "Enter")
+    open_viewer.wait_for_text("drained", "Close")
+    open_viewer.tmux.keys("Enter")
+    open_viewer.wait_for_text("‖ drained", "out")
+    open_viewer.press("d", "Drained", "disk swap", "extend the drain")
+    open_viewer.tmux.keys("Right")
+    open_viewer.tmux.wait_text("'disk swap' --for 2h")
+    open_viewer.tmux.keys("Tab")
+    open_viewer.tmux.write("4h")
+    open_viewer.tmux.wait_text("'disk swap' --for 4h")
+    open_viewer.tmux.keys("Tab", "Tab", "Tab", "Enter")
+    open_viewer.wait_for_text("is drained until", "Close")
+    (override,) = live_cluster.cluster.json(WATCHED_MEMBER, "overrides")
     assert from_time(override["expires_at"]) - time.time() > 3 * 3600
 
 
-def test_form_keeps_input_when_terminal_is_resized(watch: TmuxViewer) -> None:
-    watch.press("p", "Pause DNS updates")
-    watch.tmux.write("disk swap")
-    watch.resize(60, 15)
-    watch.tmux.until_shown("disk swap")
-    watch.wait_for_text("disk swap", "--for 30m")
+def test_form_keeps_input_when_terminal_is_resized(open_viewer: TmuxViewer) -> None:
+    open_viewer.press("p", "Pause DNS updates")
+    open_viewer.tmux.write("disk swap")
+    open_viewer.resize(60, 15)
+    open_viewer.tmux.wait_text("disk swap")
+    open_viewer.wait_for_text("disk swap", "--for 30m")
 
 
-def test_remote_console_shows_loss_of_a_member(live: LiveCluster, watch: TmuxViewer) -> None:
-    argv = (*CONSOLE_COMMAND, "--leader", live.cluster.multi_address("m1", "m2", "m3"))
-    remote_console = Tmux(live.directory, *argv, **environ())
+def test_remote_console_shows_loss_of_a_member(
+    live_cluster: LiveCluster, open_viewer: TmuxViewer
+) -> None:
+    argv = (*CONSOLE_COMMAND, "--leader", live_cluster.cluster.multi_address("m1", "m2", "m3"))
+    remote_console = Tmux(live_cluster.directory, *argv, **environ())
     try:
-        remote_console.until_shown("UNVERIFIED", "voters 3/3")
-        live.kill("m1")
+        remote_console.wait_text("UNVERIFIED", "voters 3/3")
+        live_cluster.kill("m1")
         TmuxViewer(remote_console, "a-member-from-elsewhere").wait_for_text("voters 2/3", "1 down")
         remote_console.keys("q")
-        remote_console.until_shown("left with 0")
+        remote_console.wait_text("left with 0")
     finally:
         remote_console.close()
 
 
-def test_monochrome_ascii_terminal_shows_failed_endpoint(live: LiveCluster) -> None:
+def test_monochrome_ascii_terminal_shows_failed_endpoint(live_cluster: LiveCluster) -> None:
     """Neither colours nor signs beyond ASCII."""
-    live.servers.close("127.0.3.5")
-    argv = (*CONSOLE_COMMAND, "--socket", str(live.cluster[WATCHED].socket))
-    ascii_console = Tmux(live.directory, *argv, TERM="vt100", NO_COLOR="1", DNSLB_ASCII="1")
+    live_cluster.servers.close("127.0.3.5")
+    argv = (*CONSOLE_COMMAND, "--socket", str(live_cluster.cluster[WATCHED_MEMBER].socket))
+    ascii_console = Tmux(live_cluster.directory, *argv, TERM="vt100", NO_COLOR="1", DNSLB_ASCII="1")
     try:
         TmuxViewer(ascii_console, "a-poor-terminal").wait_for_text(
             "[DEGRADED]", "39/40", "127.0.3.5", "api.example.org"

@@ -14,8 +14,8 @@ from dnslb.model.views.status import StatusAlert
 from dnslbctl.console.app import Console
 from dnslbctl.console.forms.approvals import republish_form
 from dnslbctl.console.widgets.rowlist import RowList
-from tests.dnslbctl.console.driver import ConsoleDriver, drive
-from tests.dnslbctl.console.sample_data import CROWD
+from tests.dnslbctl.console.driver import ConsoleDriver, run_console
+from tests.dnslbctl.console.sample_data import BUSY_STATUS
 from tests.dnslbctl.daemon import Daemon
 from tests.doubles.operations import NOW_WALL
 from tests.tidy import ROOT
@@ -38,7 +38,7 @@ def test_only_the_focused_button_is_highlighted(daemon: Daemon) -> None:
             assert highlighted_buttons == ([focused_button] if focused_button else [])
             assert not any(button.rich_style.reverse for button in (cancel_button, submit_button))
 
-    drive(daemon.path, interact)
+    run_console(daemon.path, interact)
 
 
 def test_review_of_grouped_failback_alerts_covers_all_their_names() -> None:
@@ -60,13 +60,13 @@ def test_review_of_grouped_failback_alerts_covers_all_their_names() -> None:
 def test_text_that_a_small_terminal_cuts_is_marked(daemon: Daemon) -> None:
     async def interact(driver: ConsoleDriver) -> None:
         await driver.press("4")
-        await driver.until_shown("4 Changes", "held")
+        await driver.wait_text("4 Changes", "held")
         assert driver.rows()[1].rstrip().endswith("…")
         row = next(row for row in driver.rows() if row.startswith("│>"))
         assert row.rstrip("│┃ ").endswith("…")
         assert driver.rows()[-3].rstrip("│ ").endswith(" …")
 
-    drive(daemon.path, interact, size=(50, 16))
+    run_console(daemon.path, interact, size=(50, 16))
 
 
 def test_every_alert_row_says_what_is_wrong_at_80_columns(daemon: Daemon) -> None:
@@ -74,26 +74,26 @@ def test_every_alert_row_says_what_is_wrong_at_80_columns(daemon: Daemon) -> Non
     alerts = [
         StatusAlert("critical", kind, name, NOW_WALL, f"{name} has failed", "") for kind in Kind
     ]
-    daemon.fake_ops.set_status(replace(CROWD, attention=tuple(alerts)))
+    daemon.fake_ops.set_status(replace(BUSY_STATUS, attention=tuple(alerts)))
 
     async def interact(driver: ConsoleDriver) -> None:
-        await driver.until_shown("CRITICAL")
+        await driver.wait_text("CRITICAL")
         alert_titles = re.findall(r"(?m)^│[> ] ✗ CRITICAL  (.*?): (?:change )?a+…", driver.text)
         assert sorted(alert_titles) == sorted(kind.entry.title for kind in Kind)
 
-    drive(daemon.path, interact, size=(80, 3 * len(alerts)))
+    run_console(daemon.path, interact, size=(80, 3 * len(alerts)))
 
 
 def test_filter_finds_an_alert_by_its_title(daemon: Daemon) -> None:
     alert = StatusAlert("critical", Kind.RESIGNED, "dnslb", NOW_WALL, "another writer", "")
-    daemon.fake_ops.set_status(replace(CROWD, attention=(alert, *CROWD.attention)))
+    daemon.fake_ops.set_status(replace(BUSY_STATUS, attention=(alert, *BUSY_STATUS.attention)))
 
     async def interact(driver: ConsoleDriver) -> None:
         await driver.press("slash", *"fenced", "enter")
-        await driver.until(lambda: "WARNING" not in driver.text)
+        await driver.wait_until(lambda: "WARNING" not in driver.text)
         assert "fenced out: another writer" in driver.text
 
-    drive(daemon.path, interact)
+    run_console(daemon.path, interact)
 
 
 def test_manual_lists_exactly_the_bound_keys() -> None:

@@ -14,7 +14,7 @@ from dnslbctl.pages.overview import overview
 from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text.output import Terminal
 from tests.control.watch_streams import watch_state
-from tests.dnslbctl.console.sample_data import RAFT
+from tests.dnslbctl.console.sample_data import RAFT_VIEW
 from tests.dnslbctl.console.watch_events import event_data
 from tests.doubles.operations import make_status
 
@@ -23,12 +23,12 @@ def quorum_texts(
     *peers_reached: bool | None, alerts: tuple[Attention, ...] = ()
 ) -> tuple[str, str]:
     """Return the header's and the pane's text, with two more voters in these states."""
-    local_member, *peers = RAFT.members[:3]
+    local_member, *peers = RAFT_VIEW.members[:3]
     voters = (
         local_member,
         *(replace(m, reached=r, lag=0) for m, r in zip(peers, peers_reached, strict=True)),
     )
-    cluster = replace(RAFT, members=voters)
+    cluster = replace(RAFT_VIEW, members=voters)
     model = ViewModel()
     state = replace(watch_state(make_status()), cluster=cluster)
     model.apply(event_data(b"".join(snapshot_chunks(1, state))))

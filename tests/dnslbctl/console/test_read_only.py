@@ -10,8 +10,8 @@ import pytest
 from dnslbctl.client import Client
 from dnslbctl.console.app import _KEYS
 from dnslbctl.console.connection import DaemonConnection
-from tests.dnslbctl.console.driver import ConsoleDriver, drive, driven
-from tests.dnslbctl.console.fault_proxy import wire
+from tests.dnslbctl.console.driver import ConsoleDriver, run_console, run_console_async
+from tests.dnslbctl.console.fault_proxy import fault_proxy
 from tests.dnslbctl.daemon import Daemon
 
 
@@ -21,7 +21,7 @@ def test_no_key_of_a_read_only_console_changes_anything(
     monkeypatch.chdir(tmp_path)
 
     async def main() -> None:
-        async with wire(tmp_path / "w", daemon.path) as proxy:
+        async with fault_proxy(tmp_path / "w", daemon.path) as proxy:
 
             async def interact(driver: ConsoleDriver) -> None:
                 for pane in "12345":
@@ -29,13 +29,13 @@ def test_no_key_of_a_read_only_console_changes_anything(
                         if key in ("q", "colon"):
                             continue
                         await driver.press(pane, key)
-                        while driver.forms or driver.console.focused.id == "words":
+                        while driver.form_count or driver.console.focused.id == "words":
                             await driver.press("escape")
                         assert "READ-ONLY" in driver.rows()[0]
-                assert any("read-only" in notification for notification in driver.told)
+                assert any("read-only" in notification for notification in driver.notifications)
 
             client = DaemonConnection([Client(str(proxy.path), 10.0)], read_only=True)
-            await driven(client, interact, read_only=True)
+            await run_console_async(client, interact, read_only=True)
             assert not [request_line for request_line in proxy.requests if "POST" in request_line]
 
     asyncio.run(main())
@@ -53,13 +53,13 @@ def test_the_screen_is_saved_as_text(
 
     async def interact(driver: ConsoleDriver) -> None:
         await driver.press("e")
-        assert f"saved as {tmp_path}/dnslb-" in driver.told[0]
+        assert f"saved as {tmp_path}/dnslb-" in driver.notifications[0]
         text = saved_text()
         assert "ACTION REQUIRED" in text
         assert "ams-3 has been silent" in text
         await driver.press("w")
-        await driver.until_shown("in DNS   198.51.100.10")
+        await driver.wait_text("in DNS   198.51.100.10")
         await driver.press("e")
         assert "in DNS   198.51.100.10" in saved_text()
 
-    drive(daemon.path, interact)
+    run_console(daemon.path, interact)

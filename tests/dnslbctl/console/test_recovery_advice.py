@@ -19,26 +19,26 @@ from dnslbctl.console.rows import REPAIR, RowFormatter
 from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text.output import Terminal
 from tests.control.watch_streams import watch_state
-from tests.dnslbctl.console.driver import ConsoleDriver, drive, driven
+from tests.dnslbctl.console.driver import ConsoleDriver, run_console, run_console_async
 from tests.dnslbctl.console.fault_proxy import FaultProxy
-from tests.dnslbctl.console.sample_data import CROWD, RAFT, info
+from tests.dnslbctl.console.sample_data import BUSY_STATUS, RAFT_VIEW, instance_info
 from tests.dnslbctl.console.watch_events import event_data
 from tests.dnslbctl.daemon import Daemon
 from tests.doubles.operations import NOW, NOW_WALL, ep, lb, make_alert
 
 LEADERLESS_CLUSTER = replace(
-    RAFT,
+    RAFT_VIEW,
     leader=None,
-    members=tuple(replace(m, reached=m.is_self) for m in RAFT.members[:3]),
+    members=tuple(replace(m, reached=m.is_self) for m in RAFT_VIEW.members[:3]),
 )
 UNREACHABLE_SERVER_ALERT = make_alert("critical", "server-silent", "the DNS server")._replace(
     sentence="DNS updates are not possible: The server 192.0.2.53:5353 gave no answer"
 )
 
 
-def model_with_alert(alert: StatusAlert, cluster: ClusterView = RAFT) -> ViewModel:
-    status = replace(CROWD, attention=(alert,))
-    message = status_message(info("raft"), status, cluster, NOW)
+def model_with_alert(alert: StatusAlert, cluster: ClusterView = RAFT_VIEW) -> ViewModel:
+    status = replace(BUSY_STATUS, attention=(alert,))
+    message = status_message(instance_info("raft"), status, cluster, NOW)
     model = ViewModel()
     state = replace(watch_state(status), cluster=cluster, message=message)
     model.apply(event_data(b"".join(snapshot_chunks(1, state))))
@@ -50,7 +50,7 @@ def model_with_alert(alert: StatusAlert, cluster: ClusterView = RAFT) -> ViewMod
     [
         (
             make_alert("warning", "raft-silent", "ams-3"),
-            RAFT,
+            RAFT_VIEW,
             {
                 "on ams-3 (10.20.3.5): start it": "systemctl start dnslb",
                 "only if ams-3 is permanently lost": "dnslbctl raft remove-server ams-3",
@@ -60,7 +60,7 @@ def model_with_alert(alert: StatusAlert, cluster: ClusterView = RAFT) -> ViewMod
             make_alert("warning", "certificate-ends", "ams-3")._replace(
                 next="put a new pair in its place, as dnslb cluster renew ams-3 makes it"
             ),
-            RAFT,
+            RAFT_VIEW,
             {
                 "in the directory where the cluster's": "dnslb cluster renew ams-3",
                 "on ams-3 (10.20.3.5), with the file": "dnslb cluster join ams-3.dnslb",
@@ -68,13 +68,17 @@ def model_with_alert(alert: StatusAlert, cluster: ClusterView = RAFT) -> ViewMod
         ),
         (
             make_alert("warning", "config-differs", "ams-3"),
-            RAFT,
+            RAFT_VIEW,
             {
                 "on fra-1 (10.20.1.5): compare the configuration files": "ssh 10.20.3.5 cat",
                 "on ams-3 (10.20.3.5), after fixing its file": "dnslbctl reload",
             },
         ),
-        (make_alert("info", "raft-refused", "ams-3"), RAFT, {"on ams-3 (10.20.3.5): start it": ""}),
+        (
+            make_alert("info", "raft-refused", "ams-3"),
+            RAFT_VIEW,
+            {"on ams-3 (10.20.3.5): start it": ""},
+        ),
         (
             make_alert("critical", "raft-no-leader", "fra-1"),
             LEADERLESS_CLUSTER,
@@ -88,27 +92,27 @@ def model_with_alert(alert: StatusAlert, cluster: ClusterView = RAFT) -> ViewMod
         ),
         (
             make_alert("warning", "raft-no-reserve", "cluster"),
-            replace(RAFT, members=tuple(replace(m, reached=True) for m in RAFT.members)),
+            replace(RAFT_VIEW, members=tuple(replace(m, reached=True) for m in RAFT_VIEW.members)),
             {"on fra-1 (10.20.1.5): check the logs": "journalctl -u dnslb -n 50 --no-pager"},
         ),
         (
             make_alert("warning", "agent-silent", "ams-3"),
-            RAFT,
+            RAFT_VIEW,
             {"on ams-3 (10.20.3.5): start it": "systemctl start dnslb"},
         ),
         (
             make_alert("critical", "no-quorum-of-agents", "agents"),
-            replace(RAFT, members=RAFT.members[:1]),
+            replace(RAFT_VIEW, members=RAFT_VIEW.members[:1]),
             {"on ams-3: start it": "systemctl start dnslb-agent"},
         ),
         (
             make_alert("warning", "agent-suspect", "fra-1"),
-            RAFT,
+            RAFT_VIEW,
             {"on fra-1 (10.20.1.5): check its routes": "ip route"},
         ),
         (
             UNREACHABLE_SERVER_ALERT,
-            RAFT,
+            RAFT_VIEW,
             {
                 "on 192.0.2.53: start BIND": "systemctl start named",
                 "on fra-1 (10.20.1.5): query the name server": (
@@ -120,7 +124,7 @@ def model_with_alert(alert: StatusAlert, cluster: ClusterView = RAFT) -> ViewMod
             make_alert("critical", "zone-error", "example.org")._replace(
                 sentence="The server 192.0.2.53:53 cannot be reached by TCP: Connection refused"
             ),
-            RAFT,
+            RAFT_VIEW,
             {"on 192.0.2.53: start BIND": "systemctl start named"},
         ),
     ],
@@ -179,7 +183,7 @@ def test_command_for_another_member_becomes_copyable_step(advice_prefix: str, pu
 
 def test_recovery_is_not_suggested_while_quorum_is_reachable() -> None:
     """An election lasts a moment, and the console may look just then."""
-    local_member, peer, unreachable_peer = RAFT.members[:3]
+    local_member, peer, unreachable_peer = RAFT_VIEW.members[:3]
     electing_cluster = replace(
         LEADERLESS_CLUSTER, members=(local_member, replace(peer, reached=True), unreachable_peer)
     )
@@ -192,24 +196,24 @@ def test_recovery_is_not_suggested_while_quorum_is_reachable() -> None:
 
 def test_repair_step_in_kubernetes_restarts_pod() -> None:
     model = model_with_alert(make_alert("warning", "raft-silent", "ams-3"))
-    [first_step, *_] = RecoveryAdvisor(model, in_pods=True).steps_for(model.status["attention"][0])
+    [first_step, *_] = RecoveryAdvisor(model, in_k8s=True).steps_for(model.status["attention"][0])
     assert first_step.command == "kubectl -n dns delete pod ams-3"
 
 
 def test_one_key_shows_repair_commands_and_another_copies_them(daemon: Daemon) -> None:
-    daemon.fake_ops.set_status(replace(CROWD, attention=(UNREACHABLE_SERVER_ALERT,)))
+    daemon.fake_ops.set_status(replace(BUSY_STATUS, attention=(UNREACHABLE_SERVER_ALERT,)))
 
     async def interact(driver: ConsoleDriver) -> None:
-        await driver.until_shown("x for troubleshooting commands")
+        await driver.wait_text("x for troubleshooting commands")
         await driver.press("x")
-        await driver.until_shown("on 192.0.2.53: start BIND", "> systemctl start named")
+        await driver.wait_text("on 192.0.2.53: start BIND", "> systemctl start named")
         await driver.press("y", "j", "y")
         assert driver.console.clipboard == "journalctl -u named -n 50 --no-pager"
-        assert driver.told[0].endswith("OSC 52): systemctl start named")
+        assert driver.notifications[0].endswith("OSC 52): systemctl start named")
         await driver.press("escape")
-        assert driver.forms == 0
+        assert driver.form_count == 0
 
-    drive(daemon.path, interact)
+    run_console(daemon.path, interact)
 
 
 @pytest.mark.parametrize("is_unreachable", [True, False])
@@ -237,15 +241,15 @@ def test_repair_steps_for_lagging_name_server_include_dig(
 def test_unknown_alert_kind_gets_generic_repair_steps(daemon: Daemon) -> None:
     """This includes a kind that the console does not know."""
     alert = make_alert("warning", "another-kind", "192.0.2.12")._replace(next="look at the cable")
-    daemon.fake_ops.set_status(replace(CROWD, attention=(alert,)))
+    daemon.fake_ops.set_status(replace(BUSY_STATUS, attention=(alert,)))
 
     async def interact(driver: ConsoleDriver) -> None:
-        await driver.until_shown("x for troubleshooting commands", "x Troubleshoot")
+        await driver.wait_text("x for troubleshooting commands", "x Troubleshoot")
         await driver.press("x")
-        await driver.until_shown("look at the cable", "curl -vk", "https://192.0.2.12:443")
-        await driver.until_shown("dnslbctl why api.example.org", "journalctl -u dnslb")
+        await driver.wait_text("look at the cable", "curl -vk", "https://192.0.2.12:443")
+        await driver.wait_text("dnslbctl why api.example.org", "journalctl -u dnslb")
 
-    drive(daemon.path, interact)
+    run_console(daemon.path, interact)
 
 
 @pytest.mark.parametrize("was_connected", [True, False])
@@ -257,16 +261,16 @@ def test_unreachable_daemon_shows_how_to_start_it(
 
         async def interact(driver: ConsoleDriver) -> None:
             if was_connected:
-                await proxy.cut()
-            await driver.until_shown("NO CONNECTION", "troubleshoot.", "x Troubleshoot")
+                await proxy.disconnect()
+            await driver.wait_text("NO CONNECTION", "troubleshoot.", "x Troubleshoot")
             await driver.press("3", "x")
-            await driver.until_shown("here: start it", "> systemctl start dnslb")
+            await driver.wait_text("here: start it", "> systemctl start dnslb")
             peer_advice = "on fra-2 (10.20.2.5): open a console"
             assert (peer_advice in driver.text) == was_connected
 
         if was_connected:
             await proxy.start()
-        await driven(proxy.path, interact, connected=was_connected)
+        await run_console_async(proxy.path, interact, wait_connected=was_connected)
 
     asyncio.run(main())
 
@@ -276,13 +280,13 @@ def test_the_drain_of_a_site_is_prolonged_from_its_row(daemon: Daemon) -> None:
     endpoint = ep("tcp://192.0.2.1:80", override=override)
     alert = make_alert("warning", "ending-drain", "site:fra")
     daemon.fake_ops.set_status(
-        replace(CROWD, attention=(alert,), loadbalancers={"a": lb("a", endpoint)})
+        replace(BUSY_STATUS, attention=(alert,), loadbalancers={"a": lb("a", endpoint)})
     )
 
     async def interact(driver: ConsoleDriver) -> None:
-        await driver.until_shown("x to extend it")
+        await driver.wait_text("x to extend it")
         await driver.press("x")
-        assert driver.forms == 1
+        assert driver.form_count == 1
         assert "site fra" in driver.text
 
-    drive(daemon.path, interact)
+    run_console(daemon.path, interact)

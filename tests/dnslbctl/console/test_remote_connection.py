@@ -18,8 +18,8 @@ from dnslbctl.connection.session import CommandSession
 from dnslbctl.console.connection import DaemonConnection
 from dnslbctl.tls import Credentials
 from tests.dnslbctl.console.actions import drain, submit
-from tests.dnslbctl.console.driver import ConsoleDriver, driven
-from tests.dnslbctl.console.sample_data import CROWD, ENTRIES, RAFT
+from tests.dnslbctl.console.driver import ConsoleDriver, run_console_async
+from tests.dnslbctl.console.sample_data import BUSY_STATUS, ENTRIES, RAFT_VIEW
 from tests.dnslbctl.members import Member, Pki, running_members
 from tests.doubles.operations import FakeOperations
 
@@ -35,7 +35,9 @@ def pki(tmp_path_factory: pytest.TempPathFactory) -> Pki:
 @pytest.fixture
 def member(tmp_path: Path, pki: Pki) -> Iterator[Member]:
     files = TlsFiles(*(pki.directory / name for name in ("ca.crt", "fra-1.crt", "fra-1.key")))
-    tls_member = Member(tmp_path / "s", files, fake_ops=FakeOperations(CROWD, ENTRIES, RAFT))
+    tls_member = Member(
+        tmp_path / "s", files, fake_ops=FakeOperations(BUSY_STATUS, ENTRIES, RAFT_VIEW)
+    )
     with running_members(tls_member):
         yield tls_member
 
@@ -50,26 +52,26 @@ def test_console_watches_and_sends_commands_over_tls(member: Member, pki: Pki) -
     async def interact(driver: ConsoleDriver) -> None:
         await drain(driver)
         await submit(driver)
-        await driver.until_shown("done", "Close")
+        await driver.wait_text("done", "Close")
         await driver.press("enter", "w")
-        await driver.until_shown("dnslbctl why www.example.org", "in DNS   192.0.2.10")
+        await driver.wait_text("dnslbctl why www.example.org", "in DNS   192.0.2.10")
 
-    asyncio.run(driven(client, interact))
+    asyncio.run(run_console_async(client, interact))
     ((command, _),) = member.fake_ops.commands
     assert (command.kind, command.by) == ("drain", "alice")
 
 
 def test_without_tls_command_is_sent_through_control_socket(tmp_path: Path) -> None:
-    member = Member(tmp_path / "s", fake_ops=FakeOperations(CROWD, ENTRIES, RAFT))
+    member = Member(tmp_path / "s", fake_ops=FakeOperations(BUSY_STATUS, ENTRIES, RAFT_VIEW))
     with running_members(member):
         client = DaemonConnection([RemoteClient(member.address, 10.0)])
 
         async def interact(driver: ConsoleDriver) -> None:
             await drain(driver)
             await submit(driver)
-            await driver.until_shown("done", "Close")
+            await driver.wait_text("done", "Close")
 
-        asyncio.run(driven(client, interact))
+        asyncio.run(run_console_async(client, interact))
     assert len(member.fake_ops.commands) == 1
 
 
@@ -97,8 +99,10 @@ def test_a_thread_s_failure_is_raised_where_it_is_awaited(member: Member, pki: P
 def test_console_fails_over_to_next_member_and_sends_commands_there(tmp_path: Path) -> None:
     """Commands go to that member too."""
     (tmp_path / "b").mkdir()
-    first_member = Member(tmp_path / "s", fake_ops=FakeOperations(CROWD, ENTRIES, RAFT))
-    second_member = Member(tmp_path / "b" / "s", fake_ops=FakeOperations(CROWD, ENTRIES, RAFT))
+    first_member = Member(tmp_path / "s", fake_ops=FakeOperations(BUSY_STATUS, ENTRIES, RAFT_VIEW))
+    second_member = Member(
+        tmp_path / "b" / "s", fake_ops=FakeOperations(BUSY_STATUS, ENTRIES, RAFT_VIEW)
+    )
     with running_members(second_member), ExitStack() as stack:
         stack.enter_context(running_members(first_member))
         first_client, second_client = (
@@ -110,31 +114,33 @@ def test_console_fails_over_to_next_member_and_sends_commands_there(tmp_path: Pa
             assert driver.console.feed.client.path == first_member.address
             await drain(driver)
             await asyncio.to_thread(stack.close)
-            await driver.until(
+            await driver.wait_until(
                 lambda: client.path == second_member.address and not driver.console.feed.offline
             )
-            await driver.until_shown("healthy endpoints drop from 3 to 2")
+            await driver.wait_text("healthy endpoints drop from 3 to 2")
             assert "disk swap" in driver.text, "the form is still there, with what was typed"
             await submit(driver)
-            await driver.until_shown("done", "Close")
+            await driver.wait_text("done", "Close")
 
-        asyncio.run(driven(client, interact))
+        asyncio.run(run_console_async(client, interact))
     assert (len(first_member.fake_ops.commands), len(second_member.fake_ops.commands)) == (0, 1)
 
 
 def test_console_connects_to_any_reachable_member_without_leader(tmp_path: Path) -> None:
     """Without a leader, the operator needs the cluster's status most."""
-    leaderless_cluster = replace(RAFT, role="candidate", leader=None)
-    member = Member(tmp_path / "s", fake_ops=FakeOperations(CROWD, ENTRIES, leaderless_cluster))
+    leaderless_cluster = replace(RAFT_VIEW, role="candidate", leader=None)
+    member = Member(
+        tmp_path / "s", fake_ops=FakeOperations(BUSY_STATUS, ENTRIES, leaderless_cluster)
+    )
     with running_members(member):
         call = cli.parse(["--leader", f"multi:///127.0.0.1:1,{member.address}"])
         connection = DaemonConnection(CommandSession(call).console_clients())
         assert connection.path == member.address
 
         async def interact(driver: ConsoleDriver) -> None:
-            await driver.until_shown("NO LEADER", "commands are refused.")
+            await driver.wait_text("NO LEADER", "commands are refused.")
 
-        asyncio.run(driven(connection, interact))
+        asyncio.run(run_console_async(connection, interact))
 
 
 def test_error_lists_each_unreachable_member_with_reason() -> None:

@@ -24,9 +24,9 @@ from dnslbctl.console.panes import header_content
 from dnslbctl.console.rows import RowFormatter
 from dnslbctl.state.viewmodel import BalancerModel, EndpointRow, ViewModel
 from dnslbctl.text.output import Terminal
-from tests.dnslbctl.console.driver import ConsoleDriver, drive, driven
-from tests.dnslbctl.console.fault_proxy import wire
-from tests.dnslbctl.console.sample_data import CROWD, LONG_IDS, PAUSED, RAFT
+from tests.dnslbctl.console.driver import ConsoleDriver, run_console, run_console_async
+from tests.dnslbctl.console.fault_proxy import fault_proxy
+from tests.dnslbctl.console.sample_data import BUSY_STATUS, LONG_IDS, PAUSED_STATUS, RAFT_VIEW
 from tests.dnslbctl.daemon import Daemon
 from tests.doubles.operations import NOW_WALL
 
@@ -56,14 +56,14 @@ def test_panes_match_golden_screens_at_small_and_large_size(daemon: Daemon, elec
             assert_matches_golden(driver, f"{election}-80-{key}")
         await resize(driver, LARGE_SIZE)
         await driver.press("2", "down", "down")
-        await driver.until_shown(
+        await driver.wait_text(
             "fra-1  ✓ up", "not reporting; its last vote was up", "ttl 30  5f1c9a02"
         )
         assert_matches_golden(driver, f"{election}-200")
         await resize(driver, SMALL_SIZE)
         assert_matches_golden(driver, f"{election}-80-back")
 
-    drive(daemon.path, interact)
+    run_console(daemon.path, interact)
 
 
 @pytest.mark.parametrize("election", ["long"])
@@ -76,10 +76,10 @@ def test_a_lost_voter_is_seen_beside_long_ids(daemon: Daemon) -> None:
         assert_matches_golden(driver, "long-80-3")
         await resize(driver, LARGE_SIZE)
         assert "voters 2/3" in driver.rows()[0]
-        await driver.until_shown("not reporting; its last vote was down", "ttl 30  5f1c9a02")
+        await driver.wait_text("not reporting; its last vote was down", "ttl 30  5f1c9a02")
         assert_matches_golden(driver, "long-200")
 
-    drive(daemon.path, interact)
+    run_console(daemon.path, interact)
 
 
 def test_screen_matches_golden_with_delayed_message_handling(
@@ -99,7 +99,7 @@ def test_screen_matches_golden_with_delayed_message_handling(
         await driver.press("3")
         assert_matches_golden(driver, "raft-80-3")
 
-    drive(daemon.path, interact)
+    run_console(daemon.path, interact)
 
 
 def test_forms_and_pages_match_golden_screens(daemon: Daemon) -> None:
@@ -119,7 +119,7 @@ def test_forms_and_pages_match_golden_screens(daemon: Daemon) -> None:
     async def interact(driver: ConsoleDriver) -> None:
         for name, keys in steps:
             await driver.press(*keys)
-            await driver.until(lambda: "loading" not in driver.text)
+            await driver.wait_until(lambda: "loading" not in driver.text)
             assert_matches_golden(driver, name)
             await driver.press("escape", "1", "g")
         await driver.press("2", "slash")
@@ -130,7 +130,7 @@ def test_forms_and_pages_match_golden_screens(daemon: Daemon) -> None:
         await driver.press("left")
         assert_matches_golden(driver, "folded")
 
-    drive(daemon.path, interact)
+    run_console(daemon.path, interact)
 
 
 def test_filter_text_is_not_interpreted_as_markup(daemon: Daemon) -> None:
@@ -143,7 +143,7 @@ def test_filter_text_is_not_interpreted_as_markup(daemon: Daemon) -> None:
             assert "filter: 100% [/x] [bold]y" in driver.text
             await driver.press("escape")
 
-    drive(daemon.path, interact)
+    run_console(daemon.path, interact)
 
 
 def test_ascii_mode_renders_only_ascii(daemon: Daemon) -> None:
@@ -153,30 +153,30 @@ def test_ascii_mode_renders_only_ascii(daemon: Daemon) -> None:
             assert driver.text.isascii(), driver.text
         for keys in (("4", "x"), ("2", "d"), ("question_mark",), ("2", "w"), ("3", "t")):
             await driver.press(*keys)
-            await driver.until(lambda: "loading" not in driver.text)
+            await driver.wait_until(lambda: "loading" not in driver.text)
             assert driver.text.isascii(), driver.text
             await driver.press("escape")
         # The message above expires after some seconds, on a slow machine before this screenshot.
         driver.console.clear_notifications()
-        await driver.until(lambda: "select a" not in driver.text)
+        await driver.wait_until(lambda: "select a" not in driver.text)
         await driver.press("4", "x")
         assert_matches_golden(driver, "ascii-decide")
         await driver.press("escape", "colon")
-        await driver.until_shown("Add a voter")
+        await driver.wait_text("Add a voter")
         assert driver.text.isascii(), driver.text
         await driver.press("escape")
         driver.console.clear_notifications()
         driver.console.notify("told")
-        await driver.until_shown("told")
+        await driver.wait_text("told")
         assert driver.text.isascii(), driver.text
         driver.console.clear_notifications()
-        await driver.until(lambda: "told" not in driver.text)
+        await driver.wait_until(lambda: "told" not in driver.text)
         await resize(driver, LARGE_SIZE)
-        await driver.until_shown("not reporting; its last vote was")
+        await driver.wait_text("not reporting; its last vote was")
         assert_matches_golden(driver, "ascii-200")
         assert driver.text.isascii(), driver.text
 
-    drive(daemon.path, interact, unicode=False)
+    run_console(daemon.path, interact, unicode=False)
 
 
 def test_no_color_mode_renders_without_colour(
@@ -198,7 +198,7 @@ def test_no_color_mode_renders_without_colour(
         assert "[ACTION REQUIRED]" in driver.text
         assert "[2 Endpoints]" in driver.text
 
-    drive(daemon.path, interact, colour=False)
+    run_console(daemon.path, interact, colour=False)
 
 
 def test_console_renders_at_extreme_terminal_sizes(daemon: Daemon) -> None:
@@ -209,48 +209,48 @@ def test_console_renders_at_extreme_terminal_sizes(daemon: Daemon) -> None:
                 await driver.press(key)
             assert len(driver.rows()) == size[1]
 
-    drive(daemon.path, interact)
+    run_console(daemon.path, interact)
 
 
 def test_paused_screen_matches_golden(daemon: Daemon) -> None:
-    daemon.fake_ops.set_status(PAUSED)
+    daemon.fake_ops.set_status(PAUSED_STATUS)
 
     async def interact(driver: ConsoleDriver) -> None:
         await driver.press("4")
         assert_matches_golden(driver, "paused")
 
-    drive(daemon.path, interact)
+    run_console(daemon.path, interact)
 
 
 def test_failed_addresses_still_in_dns_are_shown_prominently(daemon: Daemon) -> None:
     """They appear with the other information that must not be overlooked."""
-    shop = CROWD.loadbalancers["shop.example.org"]
+    shop = BUSY_STATUS.loadbalancers["shop.example.org"]
     down_since = {"198.51.100.10": NOW_WALL - 671, "198.51.100.11": NOW_WALL - 2}
-    lbs = {**CROWD.loadbalancers, shop.name: replace(shop, down_since=down_since)}
-    daemon.fake_ops.set_status(replace(CROWD, loadbalancers=lbs, gate="no full round yet"))
+    lbs = {**BUSY_STATUS.loadbalancers, shop.name: replace(shop, down_since=down_since)}
+    daemon.fake_ops.set_status(replace(BUSY_STATUS, loadbalancers=lbs, gate="no full round yet"))
 
     async def interact(driver: ConsoleDriver) -> None:
         expected_text = "3 failed addresses are in DNS for shop.example.org and api.example.org."
-        await driver.until_shown(expected_text, "no full round yet")
+        await driver.wait_text(expected_text, "no full round yet")
         just_failed_lb = replace(shop, down_since={"198.51.100.11": NOW_WALL - 2})
-        daemon.fake_ops.set_status(replace(CROWD, loadbalancers={shop.name: just_failed_lb}))
-        await driver.until_shown("impact      clients are affected: some clients of shop")
+        daemon.fake_ops.set_status(replace(BUSY_STATUS, loadbalancers={shop.name: just_failed_lb}))
+        await driver.wait_text("impact      clients are affected: some clients of shop")
         assert "in DNS for" not in driver.text
 
-    drive(daemon.path, interact)
+    run_console(daemon.path, interact)
 
 
 @pytest.mark.parametrize("election", ["k8s"])
 def test_unknown_lease_holder_is_shown_as_unknown(daemon: Daemon) -> None:
     local_member = MemberView("fra-1", "", "voter", "candidate", True, "0.1.0")
     daemon.fake_ops.members = ClusterView("candidate", 7, None, (local_member,))
-    daemon.fake_ops.set_status(replace(CROWD, attention=()))
+    daemon.fake_ops.set_status(replace(BUSY_STATUS, attention=()))
 
     async def interact(driver: ConsoleDriver) -> None:
         await driver.press("3")
         assert "no instance is known to hold the Lease" in driver.text
 
-    drive(daemon.path, interact)
+    run_console(daemon.path, interact)
 
 
 @pytest.mark.parametrize("election", ["raft"])
@@ -261,30 +261,30 @@ def test_reopened_pane_never_shows_stale_content(
 
     async def interact(driver: ConsoleDriver) -> None:
         await driver.press("3", "1")
-        members = tuple(replace(m, reached=m.is_self) for m in RAFT.members)
-        daemon.fake_ops.members = replace(RAFT, role="candidate", leader=None, members=members)
-        await driver.until_shown("quorum 2 not met")
+        members = tuple(replace(m, reached=m.is_self) for m in RAFT_VIEW.members)
+        daemon.fake_ops.members = replace(RAFT_VIEW, role="candidate", leader=None, members=members)
+        await driver.wait_text("quorum 2 not met")
         monkeypatch.setattr(driver.console, "call_after_refresh", lambda *_: True)
         await driver.press("3")
         assert "quorum 2 not met" in driver.text
 
-    drive(daemon.path, interact)
+    run_console(daemon.path, interact)
 
 
 def test_closed_write_gate_is_shown_only_on_leader(daemon: Daemon) -> None:
     """A follower's gate does not affect DNS, because only the leader writes."""
-    daemon.fake_ops.set_status(replace(CROWD, gate="no full round yet"))
+    daemon.fake_ops.set_status(replace(BUSY_STATUS, gate="no full round yet"))
     leader_view = daemon.fake_ops.members
 
     async def interact(driver: ConsoleDriver) -> None:
-        await driver.until_shown("updates have not started", "no full round yet")
+        await driver.wait_text("updates have not started", "no full round yet")
         daemon.fake_ops.members = replace(leader_view, role="follower")
         daemon.fake_ops.set_status(
-            replace(CROWD, revision=CROWD.revision + 1, gate="no full round yet")
+            replace(BUSY_STATUS, revision=BUSY_STATUS.revision + 1, gate="no full round yet")
         )
-        await driver.until(lambda: "updates have not started" not in driver.text)
+        await driver.wait_until(lambda: "updates have not started" not in driver.text)
 
-    drive(daemon.path, interact)
+    run_console(daemon.path, interact)
 
 
 def test_banner_adds_no_full_stop_after_question_mark() -> None:
@@ -323,7 +323,7 @@ def test_uptime_advances_without_status_updates(daemon: Daemon) -> None:
         assert uptime_after.endswith("d")
         assert uptime_after != uptime_before
 
-    drive(daemon.path, interact, size=LARGE_SIZE)
+    run_console(daemon.path, interact, size=LARGE_SIZE)
 
 
 @pytest.mark.parametrize(
@@ -368,63 +368,63 @@ def test_waiting_member_shows_what_to_do(daemon: Daemon) -> None:
     waiting_alert = StatusAlert(
         "info", "raft-waiting", "fra-1", NOW_WALL, "fra-1 waits to be added", step
     )
-    daemon.fake_ops.set_status(replace(CROWD, attention=(waiting_alert,)))
+    daemon.fake_ops.set_status(replace(BUSY_STATUS, attention=(waiting_alert,)))
 
     async def interact(driver: ConsoleDriver) -> None:
         text = " ".join(driver.text.split())
         assert f"fra-1 is waiting to be added to a cluster. At {step[3:]}" in text
         assert "voters" not in driver.rows()[0]
 
-    drive(daemon.path, interact)
+    run_console(daemon.path, interact)
 
 
 def test_key_hints_show_action_of_x_for_selected_row(daemon: Daemon) -> None:
     async def interact(driver: ConsoleDriver) -> None:
         key_hints = []
-        await driver.until_shown("press x")
+        await driver.wait_text("press x")
         for _ in range(4):
             key_hints.append(driver.rows()[-1].partition("w Why")[0].strip())
             assert bool(key_hints[-1]) == ("press x" in driver.text)
             await driver.press("down")
         assert key_hints == ["x Review", "x Troubleshoot", "x Release", ""]
 
-    drive(daemon.path, interact)
+    run_console(daemon.path, interact)
 
 
 def test_console_keeps_last_status_and_reconnects_after_daemon_outage(
     tmp_path: Path, daemon: Daemon
 ) -> None:
     async def main() -> None:
-        async with wire(tmp_path / "w", daemon.path) as proxy:
+        async with fault_proxy(tmp_path / "w", daemon.path) as proxy:
 
             async def interact(driver: ConsoleDriver) -> None:
                 await driver.press("2", "down", "down")
-                await proxy.cut()
-                await driver.until_shown("STALE", "NO CONNECTION")
+                await proxy.disconnect()
+                await driver.wait_text("STALE", "NO CONNECTION")
                 driver.clock_s[0] += 37
                 driver.console.paint()
                 screen_text = driver.text.replace(str(proxy.path), "SOCKET")
                 assert "Showing data from 37s ago" in " ".join(screen_text.split())
                 assert " 192.0.2.10 " in screen_text, "the last picture stays"
                 await driver.press("d")
-                await driver.until_shown("commands are disabled: no connection")
-                assert driver.forms == 0
+                await driver.wait_text("commands are disabled: no connection")
+                assert driver.form_count == 0
                 await proxy.start()
-                await driver.until_shown("ACTION REQUIRED")
+                await driver.wait_text("ACTION REQUIRED")
                 assert "NO CONNECTION" not in driver.text
                 assert driver.rows()[8].startswith("│>"), "the cursor is where it was"
 
-            await driven(proxy.path, interact)
+            await run_console_async(proxy.path, interact)
 
     asyncio.run(main())
 
 
 def test_console_started_before_daemon_waits_and_connects(tmp_path: Path, daemon: Daemon) -> None:
     async def main() -> None:
-        proxy = wire(tmp_path / "w", daemon.path)
+        proxy = fault_proxy(tmp_path / "w", daemon.path)
 
         async def interact(driver: ConsoleDriver) -> None:
-            await driver.until_shown("CONNECTING", "cannot reach the daemon: socket")
+            await driver.wait_text("CONNECTING", "cannot reach the daemon: socket")
             for key in (
                 "2",
                 "3",
@@ -443,8 +443,8 @@ def test_console_started_before_daemon_waits_and_connects(tmp_path: Path, daemon
             ):
                 await driver.press(key)
             async with proxy:
-                await driver.until_shown("ACTION REQUIRED")
+                await driver.wait_text("ACTION REQUIRED")
 
-        await driven(tmp_path / "w", interact, connected=False)
+        await run_console_async(tmp_path / "w", interact, wait_connected=False)
 
     asyncio.run(main())

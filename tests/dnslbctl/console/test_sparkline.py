@@ -35,8 +35,8 @@ CURRENT_MINUTE = int(NOW_WALL // 60)
 def test_health_sparkline_marks_minutes_with_failures(
     values: list[float | None], unicode_text: str, ascii_text: str
 ) -> None:
-    assert sparkline.health(values, unicode=True) == unicode_text
-    assert sparkline.health(values, unicode=False) == ascii_text
+    assert sparkline.health_sparkline(values, unicode=True) == unicode_text
+    assert sparkline.health_sparkline(values, unicode=False) == ascii_text
 
 
 def test_duration_sparkline_uses_fixed_scale() -> None:
@@ -78,7 +78,7 @@ def test_console_extrapolates_history_like_the_daemon() -> None:
                 == daemon_history.levels(index).combined_levels
             )
     assert lb_model.rows[1].recent_history(CURRENT_MINUTE, 12) == "?99976663000"
-    assert lb_model.health(CURRENT_MINUTE, 12) == [None, *(1,) * 7, *(0.5,) * 4]
+    assert lb_model.health_history(CURRENT_MINUTE, 12) == [None, *(1,) * 7, *(0.5,) * 4]
 
 
 def test_sparkline_column_is_hidden_for_older_daemon() -> None:

@@ -69,7 +69,7 @@ class Tmux:
         """The screen with its colours, as escape sequences."""
         return self._tmux("capture-pane", "-p", "-e")
 
-    def until(self, condition: Callable[[str], bool]) -> str:
+    def wait_until(self, condition: Callable[[str], bool]) -> str:
         """Wait until the condition holds, and return the screen. The timeout only bounds
         a failure.
         """
@@ -79,8 +79,8 @@ class Tmux:
             assert is_time_left, screen
         return screen
 
-    def until_shown(self, *texts: str) -> str:
-        return self.until(lambda screen: all(text in screen for text in texts))
+    def wait_text(self, *texts: str) -> str:
+        return self.wait_until(lambda screen: all(text in screen for text in texts))
 
     def close(self) -> None:
         self._tmux("kill-server")

@@ -25,7 +25,7 @@ THEME_ENVIRONS: dict[str, dict[str, str]] = {
     "mono": {"NO_COLOR": "1"},
     "light": {"DNSLB_THEME": "light"},
 }
-ESCAPE_S = 0.5
+ESCAPE_DELAY_S = 0.5
 """Slightly longer than the console waits for the rest of an escape sequence."""
 REPAINT_WAIT_S = 1.0
 """The time for the panes to repaint after a resize. Only screenshots need to wait for it."""
@@ -46,13 +46,13 @@ class TmuxViewer:
         self._screen_count += 1
         for size in (LARGE_SIZE, SMALL_SIZE):
             self.resize(*size)
-            self.tmux.until_shown(*texts)
+            self.tmux.wait_text(*texts)
             self._save_screenshot(size)
 
     def resize(self, width: int, height: int) -> None:
         """Resize the terminal, and wait until the header fills the new width."""
         self.tmux.resize(width, height)
-        self.tmux.until(lambda screen: len(screen.partition("\n")[0].rstrip()) == width - 1)
+        self.tmux.wait_until(lambda screen: len(screen.partition("\n")[0].rstrip()) == width - 1)
 
     def press(self, key: str, *texts: str) -> None:
         """Press one key, and assert that all these texts appear."""
@@ -65,11 +65,11 @@ class TmuxViewer:
         The console may read Escape and a following key as one key, and it repaints the background
         first, so checking the screen once is not enough.
         """
-        self.tmux.until(_has_overlay)
+        self.tmux.wait_until(_has_overlay)
         for is_time_left in poll_attempts():
             self.tmux.keys("Escape")
-            self.tmux.until(lambda screen: not _has_overlay(screen))
-            time.sleep(ESCAPE_S)
+            self.tmux.wait_until(lambda screen: not _has_overlay(screen))
+            time.sleep(ESCAPE_DELAY_S)
             if not _has_overlay(self.tmux.screen):
                 break
             assert is_time_left, self.tmux.screen

@@ -59,7 +59,7 @@ def test_one_command_approves_the_whole_group():
     sim = unmanaged_sim(60)
     ids = displayed_alerts(sim)[0]["next"].partition("dnslbctl approve ")[2].split()
     assert sim.command("approve", *ids).ok
-    assert sim.held() == []
+    assert sim.held_ids() == []
 
 
 def test_two_alerts_and_different_causes_stay_apart():
@@ -152,7 +152,7 @@ def test_impact_includes_a_published_address_that_never_passed_its_check():
 
 def test_impact_includes_a_failed_address_that_is_no_longer_configured():
     sim = healthy_sim()
-    sim.slow = True
+    sim.hold_writes = True
     sim.feed(SettingsChanged(settings(balancer(WWW, B))))
     assert impact(sim)["sentence"].endswith(f"{A}, which is not one of its endpoints")
     sim.vote_all({A: "down"})

@@ -46,7 +46,7 @@ from tests.doubles.operations import (
 
 NOW_TIMESTAMP = to_time(NOW.wall)
 FORCED_UP_ZONE = replace(
-    VERIFIED_ZONE, answered={RRsetKey("www.example.org", "A"): ("192.0.2.1", "192.0.2.9")}
+    VERIFIED_ZONE, served_ips={RRsetKey("www.example.org", "A"): ("192.0.2.1", "192.0.2.9")}
 )
 """The operator has forced 192.0.2.9 up, although it is down."""
 UNVERIFIED_ZONE = replace(VERIFIED_ZONE, is_answered=False, unverified="-verify-servers is off")
@@ -94,7 +94,7 @@ def test_down_addresses_still_served_are_reported_first() -> None:
     api = lb("api.example.org", ep("tcp://192.0.2.3:80"), down_since={"192.0.2.3": NOW_WALL - 30})
     both_addresses = {RRsetKey("www.example.org", "A"): ("192.0.2.1", "192.0.2.2")}
     served_records = {**both_addresses, RRsetKey("api.example.org", "A"): ()}
-    zones = {"example.org": replace(VERIFIED_ZONE, answered=served_records)}
+    zones = {"example.org": replace(VERIFIED_ZONE, served_ips=served_records)}
     status_json = status(make_status(www, api, zones=zones))
     assert status_json["dead_in_dns"]["of"] == [
         {"name": "www.example.org", "addresses": ["192.0.2.2"], "since": to_time(NOW_WALL - 90)}

@@ -14,12 +14,12 @@ from tests.decide.controller_sim import balancer, endpoint
 from tests.decide.status.alerts.outage_setup import WWW, healthy_sim
 from tests.dnslbctl.console.watch_events import snapshot
 
-PIPE = Terminal(width=None, colour=False, unicode=True)
-LAST = endpoint("tcp://198.51.100.1:80", priority=1)
+PIPE_TERMINAL = Terminal(width=None, colour=False, unicode=True)
+STANDBY = endpoint("tcp://198.51.100.1:80", priority=1)
 
 
-def texts_of_last(status: Status, *, is_old_daemon: bool = False) -> tuple[str, str, str]:
-    """Return what `why`, `endpoints` and the console show for `LAST`."""
+def standby_texts(status: Status, *, is_old_daemon: bool = False) -> tuple[str, str, str]:
+    """Return what `why`, `endpoints` and the console show for `STANDBY`."""
     why, event = why_message(status, status.loadbalancers[WWW], status.at), snapshot(status)
     if is_old_daemon:
         del why["endpoints"][-1]["omission"]
@@ -29,39 +29,43 @@ def texts_of_last(status: Status, *, is_old_daemon: bool = False) -> tuple[str, 
     model = ViewModel()
     model.apply(event)
     return (
-        next(line for line in why_page(why, why["at"], PIPE) if line.startswith(LAST.address)),
-        endpoints_page(why["endpoints"], why["at"], PIPE)[-1],
+        next(
+            line
+            for line in why_page(why, why["at"], PIPE_TERMINAL)
+            if line.startswith(STANDBY.address)
+        ),
+        endpoints_page(why["endpoints"], why["at"], PIPE_TERMINAL)[-1],
         model.dns_state(WWW, model.lbs[WWW].rows[-1]),
     )
 
 
 def test_standby_is_shown_as_one() -> None:
-    for text in texts_of_last(healthy_sim(balancer(WWW, "192.0.2.1", LAST)).status):
+    for text in standby_texts(healthy_sim(balancer(WWW, "192.0.2.1", STANDBY)).status):
         assert "standby (priority 1)" in text
 
 
 def test_address_over_the_size_limit_is_not_a_standby(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("dnslb.decide.selection.desired.ADDRESSES_MAX", 1)
     first = endpoint("tcp://192.0.2.1:80", priority=1)
-    for text in texts_of_last(healthy_sim(balancer(WWW, first, LAST)).status):
+    for text in standby_texts(healthy_sim(balancer(WWW, first, STANDBY)).status):
         assert "standby" not in text
         assert "over the limit" in text
 
 
 def test_address_that_awaits_failback_approval_is_not_a_standby() -> None:
     worse = endpoint("tcp://192.0.2.1:80", priority=2)
-    sim = healthy_sim(balancer(WWW, worse, LAST, failback="manual"))
+    sim = healthy_sim(balancer(WWW, worse, STANDBY, failback="manual"))
     for vote in ("down", "up"):
-        sim.vote_all({LAST.address: vote})
+        sim.vote_all({STANDBY.address: vote})
         sim.wait(10)
-    assert sim.held()
-    for text in texts_of_last(sim.status):
+    assert sim.held_ids()
+    for text in standby_texts(sim.status):
         assert "standby" not in text
 
 
 def test_no_reason_is_guessed_if_an_older_daemon_sends_none() -> None:
-    status = healthy_sim(balancer(WWW, "192.0.2.1", LAST)).status
-    why, endpoints, console = texts_of_last(status, is_old_daemon=True)
+    status = healthy_sim(balancer(WWW, "192.0.2.1", STANDBY)).status
+    why, endpoints, console = standby_texts(status, is_old_daemon=True)
     assert "  not in DNS  " in why
     assert endpoints.endswith(f"up but not published; see dnslbctl why {WWW}")
     assert console == "not in DNS"

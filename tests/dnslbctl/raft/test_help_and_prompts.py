@@ -53,7 +53,7 @@ def test_effect_on_quorum_is_shown_before_the_removal_prompt(
     capsys: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(prompt, "at_terminal", lambda: True)
+    monkeypatch.setattr(prompt, "is_interactive", lambda: True)
     monkeypatch.setattr("sys.stdin", io.StringIO(answer))
     reply = ClusterReply(("index: 9",), {"index": 9})
     with running_daemon(
@@ -146,7 +146,7 @@ def test_membership_change_is_summarized_on_a_terminal(
     capsys: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(raft_outcome, "CATCH_UP_S", 0.0)
+    monkeypatch.setattr(raft_outcome, "CATCH_UP_TIMEOUT_S", 0.0)
     with running_daemon(tmp_path / "s", STATUS, members=cluster_before) as daemon:
 
         async def execute(command: ClusterCommand) -> ClusterReply:

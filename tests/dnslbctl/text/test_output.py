@@ -14,9 +14,9 @@ from dnslbctl.text.output import (
     clock,
     count,
     display_width,
-    duration,
+    duration_text,
     format_expiry,
-    milliseconds,
+    format_ms,
     paragraph,
     sanitize,
     since,
@@ -67,7 +67,7 @@ def test_control_characters_are_shown_escaped(text: object, expected: str) -> No
     ],
 )
 def test_durations_are_formatted_compactly(seconds: float | None, text: str) -> None:
-    assert duration(seconds) == text
+    assert duration_text(seconds) == text
 
 
 @pytest.mark.parametrize(
@@ -75,7 +75,7 @@ def test_durations_are_formatted_compactly(seconds: float | None, text: str) -> 
     [(None, ""), (0.0, "0.0 ms"), (0.00042, "0.4 ms"), (0.00996, "10 ms"), (1.25, "1250 ms")],
 )
 def test_latency_is_formatted_in_milliseconds(seconds: float | None, text: str) -> None:
-    assert milliseconds(seconds) == text
+    assert format_ms(seconds) == text
 
 
 def test_ages_expiry_and_clock_times_are_formatted() -> None:

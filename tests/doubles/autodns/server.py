@@ -21,7 +21,7 @@ from typing import Any
 import h11
 import trio
 
-from tests.doubles.autodns.zones import Refused, Zones
+from tests.doubles.autodns.zones import RequestRefused, Zones
 
 REQUESTS_MAX, WINDOW_S = 3, 1.0
 USER, PASSWORD, CONTEXT = "robot", 'geheim"ß+/=&', 4
@@ -271,7 +271,7 @@ class AutoDns:
             else:
                 self._check_credentials(request)
                 data, code, summary = self.zones.handle_request(method, target, request.body)
-        except Refused as refusal:
+        except RequestRefused as refusal:
             self.after_request(request)
             return refusal.status, self._refusal(refusal, request), extra_headers
         self.after_request(request)
@@ -289,7 +289,7 @@ class AutoDns:
             envelope["ctid"] = ctid
         return 200, json.dumps(envelope, ensure_ascii=False).encode(), extra_headers
 
-    def _refusal(self, refusal: Refused, request: RecordedRequest) -> bytes:
+    def _refusal(self, refusal: RequestRefused, request: RecordedRequest) -> bytes:
         envelope: dict[str, Any] = {
             "stid": self._next_transaction_id(),
             "status": {"code": refusal.code, "text": refusal.text, "type": "ERROR"},
@@ -327,17 +327,17 @@ class AutoDns:
 
     def _check_headers(self, request: RecordedRequest) -> None:
         if not request.headers.get("user-agent", "").strip():
-            raise Refused(400, "E00000", "User-Agent fehlt", [("EF01000", "User-Agent")])
+            raise RequestRefused(400, "E00000", "User-Agent fehlt", [("EF01000", "User-Agent")])
         if request.headers.get("accept") != "application/json":
-            raise Refused(406, "E00000", "Accept", [])
+            raise RequestRefused(406, "E00000", "Accept", [])
         if request.body is not None and request.headers.get("content-type") != "application/json":
-            raise Refused(415, "E00000", "Content-Type", [])
+            raise RequestRefused(415, "E00000", "Content-Type", [])
 
     def _check_credentials(self, request: RecordedRequest) -> None:
         basic_credentials = b64encode(f"{USER}:{self.password}".encode()).decode()
         is_authorized = request.headers.get("authorization") == f"Basic {basic_credentials}"
         if not is_authorized or request.headers.get("x-domainrobot-context") != str(CONTEXT):
-            raise Refused(401, "E00000", "Anmeldung fehlgeschlagen", [("EF00000", "")])
+            raise RequestRefused(401, "E00000", "Anmeldung fehlgeschlagen", [("EF00000", "")])
 
     def _login(self, request: RecordedRequest) -> dict[str, Any]:
         expected_body = {"user": USER, "password": self.password, "context": CONTEXT}
@@ -347,6 +347,6 @@ class AutoDns:
             or self.login_status != 200
         ):
             status = self.login_status if self.login_status != 200 else 401
-            raise Refused(status, "E11", "Anmeldung fehlgeschlagen", [("EF00000", "")])
+            raise RequestRefused(status, "E11", "Anmeldung fehlgeschlagen", [("EF00000", "")])
         self.sessions_open += 1
         return {"user": USER, "context": CONTEXT, **self.login_data}

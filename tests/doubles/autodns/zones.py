@@ -62,7 +62,7 @@ ApiResult = tuple[list[dict[str, Any]], str, int | None]
 
 
 @dataclass
-class Refused(Exception):
+class RequestRefused(Exception):
     """A refused request. ``details`` has message codes, each with the value that it concerns."""
 
     status: int
@@ -140,12 +140,12 @@ class Zones:
                 return self._patch_zones(body), "S0202001", None
             case "GET", ["hello"]:
                 return [], "S00000", None
-        raise Refused(405, "E00000", f"{method} {target} gehört nicht zu den Tatsachen", [])
+        raise RequestRefused(405, "E00000", f"{method} {target} gehört nicht zu den Tatsachen", [])
 
     def _get(self, origin: str, name_server: str) -> dict[str, Any]:
         zone = self.by_key.get((origin, name_server))
         if zone is None:
-            raise Refused(404, "E0205", "Die Zone konnte nicht ermittelt werden.", [])
+            raise RequestRefused(404, "E0205", "Die Zone konnte nicht ermittelt werden.", [])
         return zone
 
     def _search(self, body: Any) -> ApiResult:
@@ -162,7 +162,7 @@ class Zones:
                 "to",
             }
         ):
-            raise Refused(400, "E0205", "Abfrage", [("EF01000", str(unknown_keys))])
+            raise RequestRefused(400, "E0205", "Abfrage", [("EF01000", str(unknown_keys))])
         view = body.get("view", {})
         limit = min(view.get("limit", PAGE_DEFAULT), self.page_max)
         offset = view.get("offset", 0)
@@ -172,9 +172,9 @@ class Zones:
 
     def _patch(self, zone: dict[str, Any], body: Any) -> None:
         if not isinstance(body, dict) or set(body) - PATCH_KEYS:
-            raise Refused(400, "E0202001", "unbekanntes Feld", [("EF01000", str(body)[:60])])
+            raise RequestRefused(400, "E0202001", "unbekanntes Feld", [("EF01000", str(body)[:60])])
         if any(body[key] is None for key in body):
-            raise Refused(500, "E00000", "Interner Fehler", [])
+            raise RequestRefused(500, "E00000", "Interner Fehler", [])
         records = list(zone["resourceRecords"])
         for removed_record in body.get("resourceRecordsRem", []):
             if removed_record not in records:
@@ -199,13 +199,15 @@ class Zones:
         A query, a template or a modifier could change zones that the client has not read.
         """
         if not isinstance(body, dict) or set(body) != {"objects"} or not body["objects"]:
-            raise Refused(400, "E0202001", "nur ausdrückliche Objekte", [("EF01000", "objects")])
+            raise RequestRefused(
+                400, "E0202001", "nur ausdrückliche Objekte", [("EF01000", "objects")]
+            )
         keys = [
             (zone_patch.get("origin"), zone_patch.get("virtualNameServer"))
             for zone_patch in body["objects"]
         ]
         if len(set(keys)) != len(keys):
-            raise Refused(400, "E0202001", "doppelte Zone", [("EF01000", "objects")])
+            raise RequestRefused(400, "E0202001", "doppelte Zone", [("EF01000", "objects")])
         results = [self._apply_zone_patch(zone_patch) for zone_patch in body["objects"]]
         results.reverse()
         return [results] if self.nests_results else results
@@ -219,7 +221,7 @@ class Zones:
         }
         try:
             self._patch(self._get(origin, name_server), change)
-        except Refused as refusal:
+        except RequestRefused as refusal:
             envelope["status"] = {"code": refusal.code, "text": refusal.text, "type": "ERROR"}
             envelope["messages"] = [
                 {"text": refusal.text, "code": code, "status": "ERROR"}
@@ -234,26 +236,30 @@ class Zones:
         fields = {"name": str, "ttl": int, "type": str, "value": str, "pref": int}
         for name, value in new_record.items():
             if not isinstance(value, fields.get(name, ())) or isinstance(value, bool):
-                raise Refused(400, "E0202001", "Feld", [("EF01000", f"{name}={value!r}")])
+                raise RequestRefused(400, "E0202001", "Feld", [("EF01000", f"{name}={value!r}")])
         if (
             new_record.get("type") not in RECORD_TYPES
             or not new_record.get("value")
             or "name" not in new_record
         ):
-            raise Refused(400, "E0202001", "Record", [("EF01000", str(new_record))])
+            raise RequestRefused(400, "E0202001", "Record", [("EF01000", str(new_record))])
         if new_record["name"].endswith(zone["origin"]) or new_record["name"] == "@":
-            raise Refused(400, "E0202001", "Name", [("EF01000", new_record["name"])])
+            raise RequestRefused(400, "E0202001", "Name", [("EF01000", new_record["name"])])
 
     def _check_zone_records(self, zone: dict[str, Any], records: list[dict[str, Any]]) -> None:
         cname_owners = {_owner(r, zone) for r in records if r["type"] == "CNAME"}
         other_owners = {_owner(r, zone) for r in records if r["type"] != "CNAME"}
         if cname_owners & other_owners or len(records) > RECORDS_MAX:
-            raise Refused(400, "E0202001", "CNAME neben anderem", [("EF02000", str(cname_owners))])
+            raise RequestRefused(
+                400, "E0202001", "CNAME neben anderem", [("EF02000", str(cname_owners))]
+            )
 
-    def _conflict_error(self, zone: dict[str, Any], code: str, entry: dict[str, Any]) -> Refused:
+    def _conflict_error(
+        self, zone: dict[str, Any], code: str, entry: dict[str, Any]
+    ) -> RequestRefused:
         text = "Die Zone konnte auf dem Nameserver nicht aktualisiert werden."
         value = f"{entry.get('name')}.{zone['origin']} {entry.get('type')} {entry.get('value')}"
-        return Refused(400, "E0202001", text, [(code, value)])
+        return RequestRefused(400, "E0202001", text, [(code, value)])
 
 
 def _owner(zone_record: dict[str, Any], zone: dict[str, Any]) -> str:

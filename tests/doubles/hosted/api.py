@@ -34,7 +34,7 @@ class Reply(NamedTuple):
     headers: Mapping[str, str] = {}
 
 
-class Rejected(Exception):
+class CallRejected(Exception):
     def __init__(self, reply: Reply) -> None:
         super().__init__(reply)
         self.reply = reply
@@ -45,7 +45,7 @@ class Fault:
     """The next ``times`` calls with this method and end of the path get ``reply``."""
 
     method: str
-    path_end: str
+    path_suffix: str
     reply: Reply
     times: float = 1
 
@@ -63,7 +63,7 @@ class HostedApi(ABC):
 
     @abstractmethod
     def handle(self, call: Call) -> Reply:
-        """Serve a call; may raise `Rejected`."""
+        """Serve a call; may raise `CallRejected`."""
 
     @abstractmethod
     def put(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
@@ -80,12 +80,16 @@ class HostedApi(ABC):
     def reply_to(self, call: Call) -> Reply:
         self.calls.append(call)
         for fault in self.faults:
-            if fault.times and call.method == fault.method and call.path.endswith(fault.path_end):
+            if (
+                fault.times
+                and call.method == fault.method
+                and call.path.endswith(fault.path_suffix)
+            ):
                 fault.times -= 1
                 return fault.reply
         try:
             return self.handle(call)
-        except Rejected as rejection:
+        except CallRejected as rejection:
             return rejection.reply
         finally:
             if call.method != "GET":

@@ -25,8 +25,8 @@ from tests.doubles.hosted.api import (
     SECRET,
     ZONE,
     Call,
+    CallRejected,
     HostedApi,
-    Rejected,
     Reply,
     RRsets,
 )
@@ -71,7 +71,7 @@ NO_RECORD_REPLY = error(404, 81044, "Record does not exist.")
 
 
 def _reject(code: int, message: str) -> NoReturn:
-    raise Rejected(error(400, code, message))
+    raise CallRejected(error(400, code, message))
 
 
 @dataclass
@@ -234,7 +234,7 @@ class Cloudflare(HostedApi):
     def _apply(self, records: dict[str, Record], method: str, fields: Record) -> Record:
         old_record = None if method == "POST" else records.get(fields.get("id", ""))
         if method != "POST" and old_record is None:
-            raise Rejected(NO_RECORD_REPLY)
+            raise CallRejected(NO_RECORD_REPLY)
         if old_record is not None and old_record.get("meta", {}).get("read_only"):
             _reject(
                 1043, "Unable to edit this record because this has been configured as read only."
@@ -247,7 +247,7 @@ class Cloudflare(HostedApi):
         )
         if len(record["tags"]) > self.tags_max:
             cause = {"code": 9300, "message": "DNS record has tags, exceeding the quota."}
-            raise Rejected(error(400, 1004, "DNS Validation Error", error_chain=[cause]))
+            raise CallRejected(error(400, 1004, "DNS Validation Error", error_chain=[cause]))
         if method == "PATCH" and record == old_record and not self.accepts_noop_patch:
             _reject(81058, "An identical record already exists.")
         for other_record in records.values():

@@ -22,7 +22,7 @@ CALLS_MAX, WINDOW_S = 1200, 300.0
 
 
 @dataclass
-class LimitedCloudflare(Cloudflare):
+class RateLimitedCloudflare(Cloudflare):
     """A Cloudflare double that rejects all calls for five minutes once its limit is exceeded."""
 
     clock: Callable[[], float] = time.monotonic
@@ -57,7 +57,7 @@ def main() -> None:
     add("--no-zone-list", action="store_true", help="the token lacks Zone:Read")
     add("--seconds", type=float, default=3600.0, help="when to stop")
     options = parser.parse_args()
-    api = LimitedCloudflare(
+    api = RateLimitedCloudflare(
         is_read_only=options.read_only,
         may_list_zones=not options.no_zone_list,
         log=lambda line: print(line, flush=True),

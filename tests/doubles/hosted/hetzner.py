@@ -16,8 +16,8 @@ from tests.doubles.hosted.api import (
     SECRET,
     ZONE,
     Call,
+    CallRejected,
     HostedApi,
-    Rejected,
     Reply,
     RRsets,
     full_name,
@@ -97,7 +97,7 @@ class Hetzner(HostedApi):
         values = [record["value"] for record in fields["records"]]
         is_unquoted = rtype == "TXT" and not all(value.startswith('"') for value in values)
         if fields["ttl"] < 60 or not values or is_unquoted:
-            raise Rejected(error(422, "invalid_input"))
+            raise CallRejected(error(422, "invalid_input"))
         base_fields = {"id": f"{name}/{rtype}", "zone": 1, "protection": {"change": False}}
         self.record_sets[key] = base_fields | fields | {"name": name, "type": rtype}
         return self.record_sets[key]

@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
-from tests.doubles.hosted.api import SECRET, ZONE, Call, HostedApi, Rejected, Reply, RRsets
+from tests.doubles.hosted.api import SECRET, ZONE, Call, CallRejected, HostedApi, Reply, RRsets
 
 PAGE = 5
 """The number of records per page; small, so that every listing has several."""
@@ -24,7 +24,7 @@ _NOT_FOUND = Reply(404, {"error": "not found"})
 
 def _require(is_valid: object, problem: str) -> None:
     if not is_valid:
-        raise Rejected(Reply(400, {"error": problem}))
+        raise CallRejected(Reply(400, {"error": problem}))
 
 
 @dataclass
@@ -41,7 +41,7 @@ class Record:
 class RecordService(HostedApi):
     provider_name: ClassVar[str]
     host: ClassVar[str]
-    apex: ClassVar[str]
+    apex_label: ClassVar[str]
     """The only name under which the service lists and accepts records at the apex."""
     records: list[Record] = field(default_factory=list)
     last_id: int = 0
@@ -56,7 +56,7 @@ class RecordService(HostedApi):
         return self.route(call)
 
     def put(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
-        label = self.apex if name == ZONE else name.removesuffix(f".{ZONE}")
+        label = self.apex_label if name == ZONE else name.removesuffix(f".{ZONE}")
         self.records = [
             record for record in self.records if (record.name, record.type) != (label, rtype)
         ]
@@ -66,12 +66,14 @@ class RecordService(HostedApi):
     def rrsets(self) -> RRsets:
         rrsets: RRsets = {}
         for record in self.records:
-            name = ZONE if record.name == self.apex else f"{record.name}.{ZONE}"
+            name = ZONE if record.name == self.apex_label else f"{record.name}.{ZONE}"
             rrsets.setdefault((name, record.type), (record.ttl, []))[1].append(record.value)
         return rrsets
 
     def add(self, name: str, rtype: str, value: str, ttl: int) -> Record:
-        _require(name == self.apex or re.fullmatch(r"(\*|[\w-]+)(\.[\w-]+)*", name), "invalid name")
+        _require(
+            name == self.apex_label or re.fullmatch(r"(\*|[\w-]+)(\.[\w-]+)*", name), "invalid name"
+        )
         _require(not name.endswith(ZONE), "the name must be relative")
         if rtype in ("A", "AAAA"):
             _require((ipaddress.ip_address(value).version == 4) == (rtype == "A"), "wrong family")
@@ -90,7 +92,7 @@ class RecordService(HostedApi):
     def remove(self, identifier: str) -> None:
         remaining_records = [record for record in self.records if str(record.id) != identifier]
         if remaining_records == self.records:
-            raise Rejected(_NOT_FOUND)
+            raise CallRejected(_NOT_FOUND)
         self.records = remaining_records
 
     def page(self, page_number: int) -> tuple[list[Record], bool]:
@@ -101,7 +103,7 @@ class RecordService(HostedApi):
 
 
 class Linode(RecordService):
-    provider_name, host, apex = "linode", "api.linode.com", ""
+    provider_name, host, apex_label = "linode", "api.linode.com", ""
 
     def route(self, call: Call) -> Reply:
         match call.method, call.path.split("/")[1:]:
@@ -138,7 +140,7 @@ def _record_json_with_data(record: Record) -> dict[str, Any]:
 
 
 class DigitalOcean(RecordService):
-    provider_name, host, apex = "digitalocean", "api.digitalocean.com", "@"
+    provider_name, host, apex_label = "digitalocean", "api.digitalocean.com", "@"
 
     def route(self, call: Call) -> Reply:
         match call.method, call.path.replace(ZONE, "ZONE").split("/")[1:]:
@@ -163,7 +165,7 @@ class DigitalOcean(RecordService):
 
 
 class Vultr(RecordService):
-    provider_name, host, apex = "vultr", "api.vultr.com", ""
+    provider_name, host, apex_label = "vultr", "api.vultr.com", ""
 
     def route(self, call: Call) -> Reply:
         match call.method, call.path.replace(ZONE, "ZONE").split("/")[1:]:
@@ -187,7 +189,7 @@ class Vultr(RecordService):
 
 
 class Hover(RecordService):
-    provider_name, host, apex = "hover", "www.hover.com", "@"
+    provider_name, host, apex_label = "hover", "www.hover.com", "@"
 
     def handle(self, call: Call) -> Reply:
         match call.method, call.path:

@@ -12,7 +12,7 @@ from typing import Any
 from xml.etree import ElementTree
 from xml.sax.saxutils import escape
 
-from tests.doubles.hosted.api import INNER_ZONE, ZONE, Call, HostedApi, Rejected, Reply, RRsets
+from tests.doubles.hosted.api import INNER_ZONE, ZONE, Call, CallRejected, HostedApi, Reply, RRsets
 
 
 def _xml(value: object) -> str:
@@ -87,9 +87,9 @@ def _change(record_sets: list[dict[str, Any]], change: ElementTree.Element) -> N
         (int(ttl), values)
     ]
     if any("SetIdentifier" in rrset for rrset in existing_sets):
-        raise Rejected(error(400, "InvalidChangeBatch", "other RRSets have this name and type"))
+        raise CallRejected(error(400, "InvalidChangeBatch", "other RRSets have this name and type"))
     if (action == "CREATE" and existing_sets) or (action == "DELETE" and not matches):
-        raise Rejected(error(400, "InvalidChangeBatch", f"cannot {action} {name} {rtype}"))
+        raise CallRejected(error(400, "InvalidChangeBatch", f"cannot {action} {name} {rtype}"))
     record_sets[:] = [rrset for rrset in record_sets if rrset not in existing_sets]
     if action != "DELETE":
         record_sets.append({"Name": name, "Type": rtype, "TTL": int(ttl), "values": values})

@@ -26,10 +26,16 @@ from dnslb.election.kubernetes.api_codec import (
 )
 from dnslb.errors import KubernetesError
 from dnslb.net.kubernetes.request_response_types import ApiResponse
-from tests.doubles.kubernetes_api.kinds import CONFIG_MAPS, LEASES, Document, Refused, Resource
+from tests.doubles.kubernetes_api.kinds import (
+    CONFIG_MAPS,
+    LEASES,
+    Document,
+    RequestRefused,
+    Resource,
+)
 from tests.doubles.kubernetes_api.objects import ObjectStore, read_body
 
-RESOURCE_OF: dict[ObjectKind, Resource] = {
+RESOURCE_BY_KIND: dict[ObjectKind, Resource] = {
     ObjectKind.LEASE: LEASES,
     ObjectKind.CONFIG_MAP: CONFIG_MAPS,
 }
@@ -74,12 +80,12 @@ class DirectObjects:
 
     async def read(self, kind: ObjectKind, name: str) -> KubernetesObject | None:
         call = self._call("get", kind, name)
-        resource = RESOURCE_OF[kind]
+        resource = RESOURCE_BY_KIND[kind]
         return await self._execute(call, lambda: self.objects.get(resource, self.namespace, name))
 
     async def create(self, kind: ObjectKind, name: str, payload: Payload) -> KubernetesObject:
         call = self._call("create", kind, name)
-        body, resource = encode_create(call, payload), RESOURCE_OF[kind]
+        body, resource = encode_create(call, payload), RESOURCE_BY_KIND[kind]
         created_object = await self._execute(
             call, lambda: self.objects.create(resource, self.namespace, read_body(body), 0)
         )
@@ -88,7 +94,7 @@ class DirectObjects:
 
     async def replace(self, existing: KubernetesObject, payload: Payload) -> KubernetesObject:
         call = self._call("update", existing.kind, existing.name)
-        body, resource = encode_update(call, existing, payload), RESOURCE_OF[existing.kind]
+        body, resource = encode_update(call, existing, payload), RESOURCE_BY_KIND[existing.kind]
         updated_object = await self._execute(
             call,
             lambda: self.objects.replace(
@@ -106,7 +112,7 @@ class DirectObjects:
     async def _changes(
         self, kind: ObjectKind, name: str
     ) -> AsyncGenerator[KubernetesObject | None]:
-        resource, seen_version = RESOURCE_OF[kind], -1
+        resource, seen_version = RESOURCE_BY_KIND[kind], -1
         while True:
             if seen_version != self.objects.version:
                 seen_version = self.objects.version
@@ -121,7 +127,7 @@ class DirectObjects:
         for write in self.delayed_writes:
             try:
                 write()
-            except Refused:
+            except RequestRefused:
                 continue
         self.delayed_writes.clear()
 
@@ -153,7 +159,7 @@ class DirectObjects:
     ) -> KubernetesObject | None:
         try:
             return decode_response(call, ApiResponse(200, json.dumps(operation()).encode()))
-        except Refused as refusal:
+        except RequestRefused as refusal:
             return decode_response(
                 call, ApiResponse(refusal.code, json.dumps(refusal.document).encode())
             )

@@ -8,7 +8,7 @@ from typing import Any
 Document = dict[str, Any]
 
 
-class Refused(Exception):
+class RequestRefused(Exception):
     """A failure Status."""
 
     def __init__(

@@ -20,7 +20,7 @@ from datetime import UTC, datetime
 from tests.doubles.kubernetes_api.kinds import (
     LEASES,
     Document,
-    Refused,
+    RequestRefused,
     Resource,
 )
 
@@ -115,18 +115,20 @@ class ObjectStore:
         new_document = self._decode_document(resource, namespace, document)
         metadata = new_document["metadata"]
         if namespace not in self.namespaces:
-            raise Refused(
+            raise RequestRefused(
                 404,
                 "NotFound",
                 f'namespaces "{namespace}" not found',
                 {"name": namespace, "kind": "namespaces"},
             )
         if metadata.get("resourceVersion"):
-            raise Refused(500, None, "resourceVersion should not be set on objects to be created")
+            raise RequestRefused(
+                500, None, "resourceVersion should not be set on objects to be created"
+            )
         _raise_invalid(resource, new_document)
         key = (resource.name, namespace, metadata["name"])
         if key in self.documents:
-            raise Refused(
+            raise RequestRefused(
                 409,
                 "AlreadyExists",
                 f'{resource.qualified_name} "{metadata["name"]}" already exists',
@@ -140,7 +142,7 @@ class ObjectStore:
         new_document = self._decode_document(resource, namespace, document)
         metadata = new_document["metadata"]
         if metadata.get("name") != name:
-            raise Refused(
+            raise RequestRefused(
                 400,
                 "BadRequest",
                 f"the name of the object ({metadata.get('name')}) does not match the name on the "
@@ -157,7 +159,7 @@ class ObjectStore:
         version = metadata.get("resourceVersion")
         if not version and not resource.unconditional_update:
             reason = "metadata.resourceVersion: must be specified for an update"
-            raise Refused(422, "Invalid", reason, resource.details(name))
+            raise RequestRefused(422, "Invalid", reason, resource.details(name))
         if version and version != old_document["metadata"]["resourceVersion"]:
             raise _conflict(
                 resource,
@@ -232,7 +234,7 @@ class ObjectStore:
         """Decode as Go would: types are checked, and unknown fields are dropped with a warning."""
         gvk = (document.get("apiVersion"), document.get("kind"))
         if gvk != (resource.api_version, resource.kind):
-            raise Refused(
+            raise RequestRefused(
                 400,
                 "BadRequest",
                 f"the API version in the data ({gvk[0]}) and kind ({gvk[1]}) do not match the "
@@ -258,10 +260,10 @@ class ObjectStore:
             ("labels", decoded_document["metadata"]),
             ("annotations", decoded_document["metadata"]),
         ):
-            _raise_unless_texts(field_name, mapping.get(field_name, {}))
-        _raise_unless_texts("data", decoded_document.get("data", {}))
+            _require_strings(field_name, mapping.get(field_name, {}))
+        _require_strings("data", decoded_document.get("data", {}))
         if decoded_document["metadata"].get("namespace", namespace) != namespace:
-            raise Refused(
+            raise RequestRefused(
                 400,
                 "BadRequest",
                 "the namespace of the provided object does not match the namespace sent on the "
@@ -280,7 +282,7 @@ class ObjectStore:
             elif value is not None:
                 overflows_int32 = isinstance(value, int) and abs(value) >= 2**31
                 if type(value) is not field_types[key] or overflows_int32:
-                    raise Refused(
+                    raise RequestRefused(
                         400,
                         "BadRequest",
                         f"json: cannot unmarshal {value!r} into {path_prefix}{key}",
@@ -291,7 +293,7 @@ class ObjectStore:
 
 def read_body(body: bytes) -> Document:
     if len(body) > BODY_BYTES_MAX:
-        raise Refused(
+        raise RequestRefused(
             413,
             "RequestEntityTooLarge",
             f"Request entity too large: limit is {BODY_BYTES_MAX}",
@@ -299,15 +301,15 @@ def read_body(body: bytes) -> Document:
     try:
         document = json.loads(body)
     except ValueError as e:
-        raise Refused(400, "BadRequest", f"the object provided is unrecognized: {e}") from e
+        raise RequestRefused(400, "BadRequest", f"the object provided is unrecognized: {e}") from e
     if not isinstance(document, dict):
-        raise Refused(400, "BadRequest", "the object provided is unrecognized")
+        raise RequestRefused(400, "BadRequest", "the object provided is unrecognized")
     return document
 
 
 def _micro_time(text: str) -> str:
     if not _MICRO_TIME.fullmatch(text):
-        raise Refused(
+        raise RequestRefused(
             400,
             "BadRequest",
             f'parsing time "{text}" as "2006-01-02T15:04:05.000000Z07:00": cannot parse',
@@ -315,10 +317,10 @@ def _micro_time(text: str) -> str:
     return datetime.fromisoformat(text).astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
 
 
-def _raise_unless_texts(field_path: str, mapping: Document) -> None:
+def _require_strings(field_path: str, mapping: Document) -> None:
     for key, value in mapping.items():
         if not isinstance(value, str):
-            raise Refused(
+            raise RequestRefused(
                 400, "BadRequest", f"json: cannot unmarshal {value!r} into {field_path}.{key}"
             )
 
@@ -355,7 +357,7 @@ def _raise_invalid(resource: Resource, document: Document) -> None:
         try:
             base64.b64decode(value, validate=True)
         except binascii.Error as e:
-            raise Refused(400, "BadRequest", f"illegal base64 data in {key}: {e}") from e
+            raise RequestRefused(400, "BadRequest", f"illegal base64 data in {key}: {e}") from e
     if size > CONFIG_MAP_BYTES_MAX:
         raise _invalid_error(
             resource, name, f"Too long: must have at most {CONFIG_MAP_BYTES_MAX} bytes"
@@ -382,17 +384,17 @@ def _raise_unless_uid(
         )
 
 
-def _not_found(resource: Resource, name: str) -> Refused:
-    return Refused(
+def _not_found(resource: Resource, name: str) -> RequestRefused:
+    return RequestRefused(
         404, "NotFound", f'{resource.qualified_name} "{name}" not found', resource.details(name)
     )
 
 
-def _conflict(resource: Resource, name: str, reason: str) -> Refused:
+def _conflict(resource: Resource, name: str, reason: str) -> RequestRefused:
     message = f'Operation cannot be fulfilled on {resource.qualified_name} "{name}": {reason}'
-    return Refused(409, "Conflict", message, resource.details(name))
+    return RequestRefused(409, "Conflict", message, resource.details(name))
 
 
-def _invalid_error(resource: Resource, name: str, reason: str) -> Refused:
+def _invalid_error(resource: Resource, name: str, reason: str) -> RequestRefused:
     message = f'{resource.kind}.{resource.group} "{name}" is invalid: {reason}'
-    return Refused(422, "Invalid", message, resource.details(name, resource.kind))
+    return RequestRefused(422, "Invalid", message, resource.details(name, resource.kind))

@@ -24,7 +24,7 @@ import h11
 import trio
 
 from tests.doubles.kubernetes_api.calls_and_faults import Fault, Framing, RecordedRequest
-from tests.doubles.kubernetes_api.kinds import RESOURCES, Document, Refused, Resource
+from tests.doubles.kubernetes_api.kinds import RESOURCES, Document, RequestRefused, Resource
 from tests.doubles.kubernetes_api.objects import ObjectStore, read_body
 
 _PATHS = (
@@ -47,7 +47,7 @@ class KubernetesApi:
     """The API server double.
 
     ``tokens`` maps bearer tokens to users, and ``reload_tokens`` refreshes it before each lookup.
-    A watch ends after ``watch_s_max``, and sends a bookmark every ``bookmark_s``. If ``can_watch``
+    A watch ends after ``watch_s_max``, and sends a bookmark every ``bookmark_interval_s``. If ``can_watch``
     is False, only lists work. ``framing`` applies to every response.
     """
 
@@ -56,7 +56,7 @@ class KubernetesApi:
     faults: list[Fault] = field(default_factory=list)
     requests: list[RecordedRequest] = field(default_factory=list)
     watch_s_max: float = 300.0
-    bookmark_s: float = 60.0
+    bookmark_interval_s: float = 60.0
     can_watch: bool = True
     framing: Framing = "kept"
     reload_tokens: Callable[[], None] = lambda: None
@@ -83,7 +83,7 @@ class KubernetesApi:
         self.is_online = True
         self._wake()
 
-    def cut_watches(self) -> None:
+    def abort_watches(self) -> None:
         """Break off each open watch in the middle of its response."""
         for scope, activity in list(self._scopes.items()):
             if activity == "watch":
@@ -150,10 +150,10 @@ class KubernetesApi:
         if scheme.lower() == "bearer":
             self.reload_tokens()
             if token not in self.tokens:
-                raise Refused(401, "Unauthorized", "Unauthorized")
+                raise RequestRefused(401, "Unauthorized", "Unauthorized")
             return self.tokens[token]
         if not cert_user:
-            raise Refused(401, "Unauthorized", "Unauthorized")
+            raise RequestRefused(401, "Unauthorized", "Unauthorized")
         return cert_user
 
     def fault_for(self, verb: str, resource: str, user: str) -> Fault | None:
@@ -185,7 +185,7 @@ class KubernetesApi:
         while not self.counts[verb]:
             await self._use_event.wait()
 
-    def note_use(self, scope: trio.CancelScope, activity: str) -> None:
+    def record_activity(self, scope: trio.CancelScope, activity: str) -> None:
         self._scopes[scope] = activity
         self._use_event.set()
         self._use_event = trio.Event()
@@ -243,7 +243,7 @@ class _Exchange:
             else:
                 response = {}
             status = 201 if self.verb == "create" else 200
-        except Refused as refusal:
+        except RequestRefused as refusal:
             response, status = refusal.document, refusal.code
         if fault is not None and _replaces_response(fault):
             return await self._fail(fault)
@@ -256,7 +256,9 @@ class _Exchange:
                 namespace, self.resource, name = match.groups()
                 break
         else:
-            raise Refused(404, "NotFound", "the server could not find the requested resource")
+            raise RequestRefused(
+                404, "NotFound", "the server could not find the requested resource"
+            )
         field_selector = query.get("fieldSelector", "")
         self.name = name or field_selector.removeprefix("metadata.name=")
         if method == "GET":
@@ -275,9 +277,11 @@ class _Exchange:
         if self.verb == "list":
             return objects.list(resource, namespace, self.name or None)
         if self.verb not in ("create", "update"):
-            raise Refused(405, "MethodNotAllowed", "the server does not allow this method here")
+            raise RequestRefused(
+                405, "MethodNotAllowed", "the server does not allow this method here"
+            )
         if headers.get("content-type", "").partition(";")[0] != "application/json":
-            raise Refused(
+            raise RequestRefused(
                 415, "UnsupportedMediaType", "the body of the request was in an unknown format"
             )
         self.body = read_body(body)
@@ -287,7 +291,7 @@ class _Exchange:
 
     async def _watch(self, resource: Resource, namespace: str, query: dict[str, str]) -> None:
         if not self.api.can_watch:
-            raise Refused(
+            raise RequestRefused(
                 405, "MethodNotAllowed", "watch is not supported on resources of this kind"
             )
         since_version = int(query.get("resourceVersion") or 0)
@@ -297,18 +301,18 @@ class _Exchange:
         await self._send_headers(200, {"content-type": "application/json"})
         self._record_request(200)
         self.api.counts["watch"] += 1
-        self.api.note_use(self.scope, "watch")
+        self.api.record_activity(self.scope, "watch")
         objects = self.api.objects
         if since_version == 0:
             for item in objects.list(resource, namespace, self.name or None)["items"]:
                 type_meta = {"kind": resource.kind, "apiVersion": resource.api_version}
                 await self._line("ADDED", type_meta | item)
             since_version = objects.version
-        bookmark_at = trio.current_time() + self.api.bookmark_s
+        bookmark_at = trio.current_time() + self.api.bookmark_interval_s
         while (now := trio.current_time()) < ends_at:
             if since_version < objects.compacted_version:
                 message = f"too old resource version: {since_version} ({objects.compacted_version})"
-                await self._line("ERROR", Refused(410, "Expired", message).document)
+                await self._line("ERROR", RequestRefused(410, "Expired", message).document)
                 break
             for event in list(
                 objects.events_since(resource, namespace, self.name or None, since_version)
@@ -317,10 +321,10 @@ class _Exchange:
             since_version = objects.version
             if now >= bookmark_at and query.get("allowWatchBookmarks") == "true":
                 await self._line("BOOKMARK", resource.bookmark(since_version))
-                bookmark_at = now + self.api.bookmark_s
+                bookmark_at = now + self.api.bookmark_interval_s
             await self.api.wait_for_change(min(ends_at, bookmark_at) - now)
         await self._emit(h11.EndOfMessage())
-        self.api.note_use(self.scope, "idle")
+        self.api.record_activity(self.scope, "idle")
 
     async def _line(self, type_: str, document: Document) -> None:
         line = json.dumps({"type": type_, "object": document}).encode() + b"\n"
@@ -336,7 +340,7 @@ class _Exchange:
         body = fault.body
         if body is None:
             body = json.dumps(
-                Refused(fault.status, "Fault", "it was told to fail").document
+                RequestRefused(fault.status, "Fault", "it was told to fail").document
             ).encode()
         return await self._send(fault.status, body, fault.headers, fault.drip_s)
 

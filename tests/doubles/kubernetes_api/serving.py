@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from dnslb.election.kubernetes.client import KubernetesClient
-from dnslb.net.kubernetes.session import connector
+from dnslb.net.kubernetes.session import make_connector
 from tests.doubles.kubernetes_api.config_files import NAMESPACE, ClientFiles
 from tests.doubles.kubernetes_api.server import KubernetesApi
 from tests.patience import WAIT_TIMEOUT_S
@@ -28,7 +28,7 @@ class ApiServerHarness:
 
     def client(self, kubeconfig: Path | None = None) -> KubernetesClient:
         path = kubeconfig or self.client_files.token_kubeconfig("a")
-        client = KubernetesClient(NAMESPACE, connector(path))
+        client = KubernetesClient(NAMESPACE, make_connector(path))
         self.clients.append(client)
         return client
 
@@ -46,7 +46,7 @@ async def wait_until_idle(client: KubernetesClient) -> None:
 
 
 @asynccontextmanager
-async def serving(directory: Path) -> AsyncIterator[ApiServerHarness]:
+async def running_api(directory: Path) -> AsyncIterator[ApiServerHarness]:
     api = KubernetesApi()
     client_files = ClientFiles(directory, api)
     async with trio.open_nursery() as nursery:

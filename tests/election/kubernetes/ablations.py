@@ -55,20 +55,20 @@ class EmptyIsReleased(LeaseElection):
         return at if is_empty else super()._expiry_of(found, record, at)
 
 
-class WaitsOnce(LeaseElection):
+class NeverRestartsWait(LeaseElection):
     """Removes the rule that the wait restarts with each new version."""
 
     def _observe(
         self, found: KubernetesObject | None, record: LeaseRecord | None, at: float
     ) -> None:
-        free_at, previous_record = self._free_at, self.record
+        free_at, previous_record = self._acquirable_at, self.record
         super()._observe(found, record, at)
         if (
             previous_record is not None
             and record is not None
             and record.holder == previous_record.holder != ""
         ):
-            self._free_at = free_at
+            self._acquirable_at = free_at
 
 
 class HoldsLeaseOnCreation(LeaseElection):
@@ -79,7 +79,7 @@ class HoldsLeaseOnCreation(LeaseElection):
         was_created = self._sent_write.write.step == "create"
         super().on_write_succeeded(answer, now)
         if was_created:
-            self._free_at = now.boot
+            self._acquirable_at = now.boot
 
 
 class KnowsItselfByName(LeaseElection):

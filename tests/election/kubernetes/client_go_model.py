@@ -13,10 +13,10 @@ from collections.abc import Callable
 
 from dnslb.election.kubernetes.api_codec import KubernetesObject
 from dnslb.election.kubernetes.lease import LeaseRecord, from_spec, micro_time, to_spec
-from tests.election.kubernetes.simulation import Conflict, Machine
+from tests.election.kubernetes.simulation import ConflictError, Machine
 
 
-class GoMachine(Machine):
+class ClientGoMachine(Machine):
     def start_election(self) -> None:
         self.identity = f"go-{self.index}_{self.run}"
         self.election = None
@@ -134,7 +134,7 @@ class GoMachine(Machine):
         def apply_write() -> None:
             try:
                 stored_lease = self.sim.server.apply_write(observed_lease, payload)
-            except Conflict:
+            except ConflictError:
                 self.call_later(latencies[1], on_failure)
                 return
             self.sim.add_trace(f"{self.identity} wrote {record.holder!r}")

@@ -140,7 +140,7 @@ class Member:
         return self.lease is not None and self.lease.is_valid_at(self.clock.now().boot)
 
 
-def spec(server: MemoryServer) -> dict[str, object]:
+def lease_spec(server: MemoryServer) -> dict[str, object]:
     return dict(server.objects[ObjectKind.LEASE, "dnslb"].payload)
 
 

@@ -15,7 +15,7 @@ class FaultInjector:
     def __init__(self, sim: LeaseSim) -> None:
         self.sim = sim
         self.kinds: list[Callable[[Machine], None]] = [
-            self._cut_off,
+            self._isolate,
             self._kill,
             self._resign,
             self._stop,
@@ -29,7 +29,7 @@ class FaultInjector:
                 self._delete,
                 self._clear_holder,
                 self._shorten_duration,
-                self._turn_back,
+                self._reset_transitions,
             ]
             self.kinds += [self._restore, self._set_holder]
 
@@ -59,7 +59,7 @@ class FaultInjector:
     def _undo_after(self, seconds: float, undo: Callable[[], None]) -> None:
         self.sim.call_after(seconds, undo)
 
-    def _cut_off(self, machine: Machine) -> None:
+    def _isolate(self, machine: Machine) -> None:
         machine.is_cut_off = True
         self.sim.add_trace(f"{machine.identity} is cut off")
 
@@ -115,7 +115,7 @@ class FaultInjector:
     def _shorten_duration(self, machine: Machine) -> None:
         self._edit(leaseDurationSeconds=1)
 
-    def _turn_back(self, machine: Machine) -> None:
+    def _reset_transitions(self, machine: Machine) -> None:
         self._edit(leaseTransitions=self.sim.rng.choice((0, None)))
 
     def _set_holder(self, machine: Machine) -> None:

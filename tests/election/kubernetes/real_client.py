@@ -8,7 +8,7 @@ from contextlib import aclosing, asynccontextmanager
 import trio
 
 from dnslb.election.kubernetes.client import KubernetesClient
-from dnslb.net.kubernetes.session import connector
+from dnslb.net.kubernetes.session import make_connector
 from tests.patience import WAIT_TIMEOUT_S
 from tests.system.kubernetes.kube_namespace import Namespace, Object
 
@@ -18,6 +18,8 @@ async def real_client(
     kube: Namespace, rules: Sequence[Object] | None = None
 ) -> AsyncIterator[KubernetesClient]:
     """Yield a client whose service account has ``rules`` (default: the shipped Role)."""
-    async with aclosing(KubernetesClient(kube.name, connector(kube.kubeconfig(rules)))) as client:
+    async with aclosing(
+        KubernetesClient(kube.name, make_connector(kube.kubeconfig(rules)))
+    ) as client:
         with trio.fail_after(WAIT_TIMEOUT_S):
             yield client

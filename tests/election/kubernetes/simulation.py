@@ -24,7 +24,7 @@ SHORT_TIMING = LeaseTiming(15, 10.0, 2.0)
 LONG_TIMING = LeaseTiming(30, 15.0, 5.0)
 
 
-class Conflict(Exception):
+class ConflictError(Exception):
     """409, or 404 where the object is gone."""
 
 
@@ -40,7 +40,7 @@ class Server:
     def apply_write(self, existing: KubernetesObject | None, payload: Payload) -> KubernetesObject:
         if existing is None:
             if self.lease is not None:
-                raise Conflict
+                raise ConflictError
             self.creation_count += 1
             return self._store(f"uid-{self.creation_count}", payload)
         current_lease = self.lease
@@ -49,7 +49,7 @@ class Server:
             current_lease is None
             or (current_lease.uid, current_lease.resource_version) != expected_version
         ):
-            raise Conflict
+            raise ConflictError
         return self._store(current_lease.uid, payload)
 
     def _store(self, uid: str, payload: Payload) -> KubernetesObject:
@@ -109,9 +109,9 @@ class LeaseSim:
         self.faults_stopped = False
 
     def make_machine(self, index: int) -> Machine:
-        from tests.election.kubernetes.client_go_model import GoMachine
+        from tests.election.kubernetes.client_go_model import ClientGoMachine
 
-        kind = GoMachine if self.plan.has_client_go and index == 0 else Machine
+        kind = ClientGoMachine if self.plan.has_client_go and index == 0 else Machine
         return kind(self, index)
 
     # --------------------------------------------------------------------------- its course
@@ -325,7 +325,7 @@ class Call:
             return
         try:
             stored_lease = server.apply_write(self.next_call.existing, self.next_call.payload)
-        except Conflict:
+        except ConflictError:
             self._respond(response_delay_s, is_lost, self.on_conflict)
             return
         self.sim.add_trace(f"{self.machine.identity} did {self.next_call.step}")

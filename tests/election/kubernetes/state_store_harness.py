@@ -12,7 +12,7 @@ from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.model.views.status import Severity
 from dnslb.net.clock import FakeClock
 from tests.doubles.kubernetes_api.direct import DirectObjects
-from tests.doubles.kubernetes_api.kinds import LEASES, Refused
+from tests.doubles.kubernetes_api.kinds import LEASES, RequestRefused
 from tests.doubles.kubernetes_api.objects import ObjectStore
 
 NAME, NAMESPACE = "dnslb", "dns"
@@ -90,7 +90,7 @@ class ConfigMapStoreHarness:
         spec = {"holderIdentity": f"pod_{name}", "leaseTransitions": self.term}
         try:
             lease = self.objects.get(LEASES, NAMESPACE, NAME)
-        except Refused:
+        except RequestRefused:
             new_lease = {"kind": "Lease", "apiVersion": "coordination.k8s.io/v1"}
             lease = self.objects.create(
                 LEASES, NAMESPACE, new_lease | {"metadata": {"name": NAME}}, 0

@@ -9,9 +9,9 @@ from trio.testing import MockClock
 from dnslb.election.kubernetes.api_codec import ObjectKind
 from tests.election.kubernetes.elector_harness import (
     Member,
+    lease_spec,
     running_holder,
     running_members,
-    spec,
     wait_holder,
 )
 from tests.election.kubernetes.memory_api import MemoryServer
@@ -94,11 +94,11 @@ async def test_lease_is_not_published_before_the_state_is_claimed(
     a.store.is_broken = True
     async with running_members(a):
         await trio.sleep(18)
-        assert spec(server)["holderIdentity"] == "a_n0"
+        assert lease_spec(server)["holderIdentity"] == "a_n0"
         assert a.published_leases == []
         assert "ConfigMap dns/dnslb cannot be read" in a.alerts.active_alerts["lease-state"][1]
         await trio.sleep(10)
-        assert spec(server)["holderIdentity"] == "", "another one may have more luck"
+        assert lease_spec(server)["holderIdentity"] == "", "another one may have more luck"
         a.store.is_broken = False
         await wait_holder(a, within_s=30)
         assert not a.alerts.active_alerts
@@ -158,6 +158,6 @@ async def test_resigning_instance_releases_the_lease_only_after_its_writes_finis
             nursery.start_soon(a.elector.resign, "tried")
             await trio.sleep(4)
             assert not a.holds_lease()
-            assert spec(server)["holderIdentity"] == "a_n0"
+            assert lease_spec(server)["holderIdentity"] == "a_n0"
             await trio.sleep(2)
-            assert spec(server)["holderIdentity"] == ""
+            assert lease_spec(server)["holderIdentity"] == ""

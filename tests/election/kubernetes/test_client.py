@@ -20,10 +20,10 @@ from dnslb.errors import (
     KubernetesTemporary,
     KubernetesThrottled,
 )
-from dnslb.net.kubernetes.session import connector
+from dnslb.net.kubernetes.session import make_connector
 from tests.doubles.kubernetes_api.calls_and_faults import Fault
 from tests.doubles.kubernetes_api.config_files import NAME, NAMESPACE
-from tests.doubles.kubernetes_api.serving import serving
+from tests.doubles.kubernetes_api.serving import running_api
 from tests.doubles.pki import Authority
 from tests.election.kubernetes.real_client import real_client
 from tests.election.kubernetes.sample_data import LEASE_SPEC
@@ -109,7 +109,7 @@ async def test_replace_of_a_deleted_or_recreated_object_is_a_conflict(
 
 
 async def test_status_429_raises_throttled_with_the_retry_after_time(tmp_path: Path) -> None:
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         client = kube_api.client()
         kube_api.api.faults.append(Fault(status=429, headers={"retry-after": "7"}))
         with pytest.raises(KubernetesThrottled, match="returned 429") as exc_info:
@@ -138,7 +138,7 @@ async def test_bad_response_makes_a_write_unknown_and_a_read_an_error(
     tmp_path: Path, fault: Fault
 ) -> None:
     fault.times = 2
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         client = kube_api.client()
         new_lease = await client.create(ObjectKind.LEASE, NAME, LEASE_SPEC)
         kube_api.api.faults.append(fault)
@@ -158,7 +158,7 @@ async def test_bad_response_makes_a_write_unknown_and_a_read_an_error(
 async def test_refused_connection_is_a_temporary_error_not_an_unknown_outcome(
     tmp_path: Path,
 ) -> None:
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         server = "https://127.0.0.1:1"
         client = kube_api.client(
             kube_api.client_files.kubeconfig("x", {"token": "t"}, server=server)
@@ -173,7 +173,7 @@ async def test_refused_connection_is_a_temporary_error_not_an_unknown_outcome(
 
 
 async def test_server_certificate_from_an_untrusted_ca_is_rejected(tmp_path: Path) -> None:
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         other_ca = Authority(tmp_path / "other").ca_file
         client = kube_api.client(kube_api.client_files.kubeconfig("x", {"token": "t"}, ca=other_ca))
         with pytest.raises(
@@ -204,14 +204,14 @@ async def test_forbidden_error_names_the_missing_permission(
 async def test_missing_namespace_is_reported_as_an_error(kube: Namespace) -> None:
     """Only an account with cluster-wide permissions gets this far."""
     path = kube.server.write_kubeconfig(kube.directory / "admin", kube.server.admin_token, "absent")
-    async with aclosing(KubernetesClient("absent", connector(path))) as client:
+    async with aclosing(KubernetesClient("absent", make_connector(path))) as client:
         with pytest.raises(KubernetesRefusal, match="Namespace absent does not exist"):
             await client.create(ObjectKind.LEASE, NAME, LEASE_SPEC)
 
 
 @pytest.mark.parametrize("body", [b"404 page not found\n", b'{"kind":"Status","code":404}', b""])
 async def test_unrelated_404_is_not_treated_as_a_missing_lease(tmp_path: Path, body: bytes) -> None:
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         kube_api.api.faults.append(Fault(status=404, body=body))
         with pytest.raises(KubernetesRefusal, match="returned 404"):
             await kube_api.client().read(ObjectKind.LEASE, NAME)
@@ -257,7 +257,7 @@ def lease(**fields: object) -> bytes:
 async def test_unparsable_response_raises_an_invalid_response_error(
     tmp_path: Path, body: bytes
 ) -> None:
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         kube_api.api.faults.append(Fault(status=200, body=body))
         with pytest.raises(KubernetesInvalidResponse):
             await kube_api.client().read(ObjectKind.LEASE, NAME)

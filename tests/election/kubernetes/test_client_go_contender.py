@@ -15,7 +15,7 @@ import trio
 from dnslb.election.kubernetes.client import KubernetesClient
 from dnslb.election.kubernetes.lease import LeaseTiming
 from dnslb.net.clock import Clock
-from dnslb.net.kubernetes.session import connector
+from dnslb.net.kubernetes.session import make_connector
 from tests.election.kubernetes.elector_harness import Member
 from tests.election.kubernetes.memory_api import MemoryServer
 from tests.programs import needs_program
@@ -70,7 +70,7 @@ async def wait_for(condition: Callable[[], bool]) -> None:
 
 async def test_lease_passes_between_dnslb_and_client_go_in_both_directions(kube: Namespace) -> None:
     """When either releases the Lease the other takes it; when either is killed, the other waits."""
-    client = KubernetesClient(kube.name, connector(kube.kubeconfig()))
+    client = KubernetesClient(kube.name, make_connector(kube.kubeconfig()))
     first_contender = GoContender(kube, "first")
     await wait_for(first_contender.has_led)
     member = Member(MemoryServer(), "ours", timing=TIMING, clock=Clock())

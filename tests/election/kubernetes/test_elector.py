@@ -14,9 +14,9 @@ from dnslb.model.election.lease import FencingToken
 from tests.election.kubernetes.elector_harness import (
     EPOCH,
     Member,
+    lease_spec,
     running_holder,
     running_members,
-    spec,
     wait_holder,
 )
 from tests.election.kubernetes.memory_api import CallOutcome, MemoryServer
@@ -38,8 +38,8 @@ async def test_first_start_creates_the_lease_and_waits_one_lease_duration(
         assert trio.current_time() > 15
         assert a.lease is not None
         assert a.lease.token == FencingToken("example", EPOCH + 1, 1, "n0")
-        assert spec(server)["holderIdentity"] == "a_n0"
-        assert spec(server)["leaseTransitions"] == 1
+        assert lease_spec(server)["holderIdentity"] == "a_n0"
+        assert lease_spec(server)["leaseTransitions"] == 1
         await trio.sleep(60)
         assert a.holds_lease()
         assert a.store.claims == [("uid-1", 1, "n0")]
@@ -101,7 +101,7 @@ async def test_a_lease_is_not_released_while_a_write_may_be_under_way(
         assert trio.current_time() - shutdown_at < 3
         assert not a.holds_lease()
         await trio.sleep(30)
-        assert spec(server)["holderIdentity"] == "a_n0"
+        assert lease_spec(server)["holderIdentity"] == "a_n0"
 
 
 async def test_shutdown_cancels_a_hanging_call_and_still_releases_the_lease(
@@ -113,8 +113,8 @@ async def test_shutdown_cancels_a_hanging_call_and_still_releases_the_lease(
         await trio.sleep(3)
         a.api_client.outcome_for = lambda verb: "done"
         await a.elector.leave()
-        assert spec(server)["holderIdentity"] == ""
-        assert spec(server)["leaseDurationSeconds"] == 1
+        assert lease_spec(server)["holderIdentity"] == ""
+        assert lease_spec(server)["leaseDurationSeconds"] == 1
 
 
 async def test_shutdown_finishes_in_time_if_the_api_server_is_unreachable(

@@ -23,11 +23,11 @@ from dnslb.errors import (
     KubernetesThrottled,
     StoreError,
 )
-from dnslb.net.kubernetes.session import connector
+from dnslb.net.kubernetes.session import make_connector
 from tests.conformance.state_store import PublishedStates
 from tests.doubles.kubernetes_api.calls_and_faults import Fault
 from tests.doubles.kubernetes_api.direct import CallFault
-from tests.doubles.kubernetes_api.serving import serving
+from tests.doubles.kubernetes_api.serving import running_api
 from tests.election.kubernetes.elector_harness import Member
 from tests.election.kubernetes.memory_api import MemoryServer
 from tests.election.kubernetes.state_store_harness import NAME, NAMESPACE, ConfigMapStoreHarness
@@ -106,7 +106,7 @@ async def test_errors_from_real_client_calls_get_the_matching_advice(tmp_path: P
     """The errors come from real calls: a refused connection, an invalid token, a missing
     permission.
     """
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         errors: dict[int | str, KubernetesError] = {}
         for status in (401, 403):
             kube_api.api.faults.append(Fault(status=status, body=b"", times=2))
@@ -118,7 +118,7 @@ async def test_errors_from_real_client_calls_get_the_matching_advice(tmp_path: P
             "gone", {"token": "x"}, server="https://127.0.0.1:1"
         )
         with pytest.raises(KubernetesTemporary) as outage:
-            await KubernetesClient(NAMESPACE, connector(path)).read(ObjectKind.LEASE, NAME)
+            await KubernetesClient(NAMESPACE, make_connector(path)).read(ObjectKind.LEASE, NAME)
         errors["gone"] = outage.value
         steps = {key: next_step(error, NAMESPACE) for key, error in errors.items()}
         assert "credentials" in steps[401]

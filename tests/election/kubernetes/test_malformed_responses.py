@@ -15,7 +15,7 @@ from dnslb.net.kubernetes import threads
 from tests.doubles.kubernetes_api.calls_and_faults import Fault, Framing
 from tests.doubles.kubernetes_api.config_files import NAME, NAMESPACE
 from tests.doubles.kubernetes_api.kinds import LEASES
-from tests.doubles.kubernetes_api.serving import ApiServerHarness, serving, wait_until_idle
+from tests.doubles.kubernetes_api.serving import ApiServerHarness, running_api, wait_until_idle
 
 FRAMINGS: tuple[Framing, ...] = ("kept", "closed", "unframed", "http/1.0")
 _RESPONSE_HEAD = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\n"
@@ -77,7 +77,7 @@ async def test_idle_watch_stays_open_with_every_http_framing(
 ) -> None:
     """It survives an idle period longer than a call's timeout, without another request."""
     monkeypatch.setattr(threads, "CALL_S_MAX", 0.5)
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         client = kube_api.client()
         await client.load_config()
         kube_api.api.framing = framing
@@ -95,7 +95,7 @@ async def test_idle_watch_stays_open_with_every_http_framing(
 
 @pytest.mark.parametrize("framing", FRAMINGS)
 async def test_calls_succeed_with_every_http_framing(tmp_path: Path, framing: Framing) -> None:
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         kube_api.api.framing = framing
         client = kube_api.client()
         assert await client.read(ObjectKind.LEASE, NAME) is None
@@ -107,7 +107,7 @@ async def test_calls_succeed_with_every_http_framing(tmp_path: Path, framing: Fr
 async def test_malformed_response_raises_a_kubernetes_error(
     tmp_path: Path, subtests: pytest.Subtests
 ) -> None:
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         client = kube_api.client()
         new_lease = await client.create(ObjectKind.LEASE, NAME, {"leaseTransitions": 1})
         for name, raw_response in MALFORMED_RESPONSES.items():
@@ -126,8 +126,8 @@ async def test_malformed_response_raises_a_kubernetes_error(
 async def test_watch_survives_malformed_responses(
     tmp_path: Path, subtests: pytest.Subtests, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(kubernetes_client, "_RETRY_BACKOFF", Backoff(first_s=0.01, max_s=0.01))
-    async with serving(tmp_path) as kube_api:
+    monkeypatch.setattr(kubernetes_client, "_RETRY_BACKOFF", Backoff(initial_s=0.01, max_s=0.01))
+    async with running_api(tmp_path) as kube_api:
         client = kube_api.client()
         put_lease(kube_api, 0)
         for transitions, (name, raw_response) in enumerate(MALFORMED_RESPONSES.items(), 1):
@@ -144,7 +144,7 @@ async def test_watch_survives_malformed_responses(
 
 
 async def test_throttled_watch_honors_retry_after(tmp_path: Path) -> None:
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         throttle_fault = Fault(verb="watch", status=429, headers={"retry-after": "1"})
         kube_api.api.faults.append(throttle_fault)
         put_lease(kube_api, 1)

@@ -11,7 +11,7 @@ from dnslb.election.kubernetes.lease import LeaseTiming, from_spec
 from dnslb.election.kubernetes.state_store import KubernetesStateStore
 from dnslb.errors import KubernetesConflict, KubernetesRefusal
 from dnslb.net.clock import Clock
-from dnslb.net.kubernetes.session import connector
+from dnslb.net.kubernetes.session import make_connector
 from tests.conformance.state_store import CHANGES, running_store, state_after
 from tests.election.kubernetes.elector_harness import Member, wait_holder
 from tests.election.kubernetes.memory_api import MemoryServer
@@ -23,7 +23,7 @@ NAME = "dnslb"
 
 
 async def test_lease_can_be_created_replaced_and_watched(kube: Namespace) -> None:
-    client = KubernetesClient(kube.name, connector(kube.kubeconfig()))
+    client = KubernetesClient(kube.name, make_connector(kube.kubeconfig()))
     assert await client.read(ObjectKind.LEASE, NAME) is None
     with trio.fail_after(60):
         async with client.watch(ObjectKind.LEASE, NAME) as changes:
@@ -46,7 +46,7 @@ async def test_lease_can_be_created_replaced_and_watched(kube: Namespace) -> Non
 
 async def test_the_state_goes_from_one_holder_to_the_next(kube: Namespace) -> None:
     storage = ConfigMapStoreHarness()
-    client = KubernetesClient(kube.name, connector(kube.kubeconfig()))
+    client = KubernetesClient(kube.name, make_connector(kube.kubeconfig()))
 
     def holder(name: str) -> Holder:
         new_holder = storage.holder(name)
@@ -80,7 +80,7 @@ async def test_two_electors_hand_over_a_lease_with_correct_spec_fields(kube: Nam
     """The Lease is created without a holder, taken, released, and taken again at once."""
     timing = LeaseTiming(2, 1.5, 0.3)
     members = [Member(MemoryServer(), name, timing=timing, clock=Clock()) for name in "ab"]
-    clients = [KubernetesClient(kube.name, connector(kube.kubeconfig())) for _ in members]
+    clients = [KubernetesClient(kube.name, make_connector(kube.kubeconfig())) for _ in members]
     for member, client in zip(members, clients, strict=True):
         member.use_objects(client)
     with trio.fail_after(60):

@@ -18,7 +18,7 @@ from dnslb.errors import KubernetesRefusal, StoreError
 from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.model.state.stored_state import StoredState
 from dnslb.net.clock import Clock
-from dnslb.net.kubernetes.session import connector
+from dnslb.net.kubernetes.session import make_connector
 from tests.conformance.state_store import DRAIN, PAUSE, PublishedStates, running_store, state_after
 from tests.election.kubernetes.state_store_harness import Alerts
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
@@ -67,14 +67,14 @@ def give_lease(kube: Namespace, name: str, term: int) -> str:
 async def replica(
     kube: Namespace, name: str, rules: list[Object] | None = None
 ) -> AsyncIterator[Replica]:
-    client = KubernetesClient(kube.name, connector(kube.kubeconfig(rules)))
+    client = KubernetesClient(kube.name, make_connector(kube.kubeconfig(rules)))
     new_replica = Replica(kube, client, name)
     async with running_store(new_replica.store) as new_replica.published_states:
         yield new_replica
     await client.aclose()
 
 
-async def until(condition: Callable[[], object]) -> None:
+async def wait_until(condition: Callable[[], object]) -> None:
     with trio.fail_after(WAIT_TIMEOUT_S):
         while not condition():  # noqa: ASYNC110 - polls the API server and plain attributes
             await trio.sleep(0.01)
@@ -130,7 +130,7 @@ async def test_idle_holder_rewrites_a_lost_configmap(kube: Namespace, loss: str)
             kube.delete("ConfigMap", NAME)
         else:
             restore(kube, copies[loss])
-        await until(lambda: holder.log_lines)
+        await wait_until(lambda: holder.log_lines)
         assert "rewritten from memory" in holder.log_lines[0]
         assert await state_after_restart(kube) == state_after(DRAIN)
         assert await holder.store.propose((PAUSE,)) == state_after(DRAIN, PAUSE)
@@ -179,7 +179,7 @@ async def test_takeover_without_the_deleted_state_warns_that_overrides_are_lost(
         if saw_state:
             assert successor.alerts.raised_alerts == []
         else:
-            await until(lambda: successor.alerts.raised_alerts)
+            await wait_until(lambda: successor.alerts.raised_alerts)
             assert successor.alerts.raised_alerts == [("warning", "kubernetes-state-lost")]
             assert "dnslbctl overrides" in successor.alerts.steps["kubernetes-state-lost"]
 
@@ -211,7 +211,7 @@ async def test_quota_that_blocks_the_rewrite_is_critical_and_overrides_are_refus
         await holder.store.propose((DRAIN,))
         set_quota(kube, 0)
         kube.delete("ConfigMap", NAME)
-        await until(lambda: holder.alerts.active_alerts)
+        await wait_until(lambda: holder.alerts.active_alerts)
         severity, sentence = holder.alerts.active_alerts[STATE_ALERT]
         assert severity == "critical"
         assert "was deleted and cannot be rewritten" in sentence
@@ -227,7 +227,7 @@ async def test_quota_that_blocks_the_rewrite_is_critical_and_overrides_are_refus
 @pytest.mark.parametrize("verb", ["create", "update"])
 async def test_write_denied_by_rbac_points_to_the_role(kube: Namespace, verb: str) -> None:
     rules = [{"apiGroups": [""], "resources": ["configmaps"], "verbs": ["get"]}]
-    client = KubernetesClient(kube.name, connector(kube.kubeconfig(rules)))
+    client = KubernetesClient(kube.name, make_connector(kube.kubeconfig(rules)))
     kube.create("ConfigMap", NAME)
     stored_configmap = await client.read(ObjectKind.CONFIG_MAP, NAME)
     assert stored_configmap is not None
@@ -247,13 +247,13 @@ async def test_immutable_configmap_is_critical_until_it_is_deleted(kube: Namespa
         await holder.take_lease(1)
         await holder.store.propose((DRAIN,))
         kube.patch("ConfigMap", NAME, immutable=True)
-        await until(lambda: holder.alerts.active_alerts)
+        await wait_until(lambda: holder.alerts.active_alerts)
         assert holder.alerts.active_alerts[STATE_ALERT][0] == "critical"
         with pytest.raises(StoreError, match="is immutable"):
             await holder.store.propose((PAUSE,))
         assert f"kubectl delete configmap {NAME} -n {kube.name}" in holder.alerts.steps[STATE_ALERT]
         kube.delete("ConfigMap", NAME)
-        await until(lambda: not holder.alerts.active_alerts)
+        await wait_until(lambda: not holder.alerts.active_alerts)
     assert await state_after_restart(kube) == state_after(DRAIN)
 
 
@@ -261,7 +261,7 @@ async def test_configmap_of_another_application_is_not_overwritten(kube: Namespa
     async with replica(kube, "a") as holder:
         await holder.take_lease(1)
         restore(kube, {"dnslb.toml": "debug = true"})
-        await until(lambda: holder.alerts.active_alerts)
+        await wait_until(lambda: holder.alerts.active_alerts)
         assert holder.alerts.active_alerts[STATE_ALERT][0] == "critical"
         assert configmap(kube)["data"] == {"dnslb.toml": "debug = true"}
 
@@ -283,7 +283,7 @@ async def test_empty_configmap_made_by_hand_needs_no_create_permission(kube: Nam
 async def test_new_objects_have_the_recommended_labels_except_instance(
     kube: Namespace, kind: ObjectKind, component: str
 ) -> None:
-    client = KubernetesClient(kube.name, connector(kube.kubeconfig()))
+    client = KubernetesClient(kube.name, make_connector(kube.kubeconfig()))
     await client.create(kind, NAME, {})
     await client.aclose()
     document = kube.get(kind.value, NAME)

@@ -36,7 +36,7 @@ FAILING_SEEDS: dict[type[LeaseElection], int] = {
     ablations.ExtendsOnUnknownOutcome: 315,
     ablations.TrustsRecordedDuration: 25,
     ablations.EmptyIsReleased: 4,
-    ablations.WaitsOnce: 0,
+    ablations.NeverRestartsWait: 0,
     ablations.HoldsLeaseOnCreation: 13,
     ablations.KnowsItselfByName: 2,
     ablations.KnowsItselfByIdentity: 2,

@@ -13,9 +13,9 @@ from dnslb.election.kubernetes.api_codec import KubernetesObject, ObjectKind
 from dnslb.election.kubernetes.configmap_codec import (
     ADDITIONS_KEY,
     CLAIM_KEY,
-    PACKED,
     STATE,
     STATE_BYTES_MAX,
+    XZ_KEY,
     ClaimedState,
     decode_configmap,
     encode_configmap,
@@ -56,7 +56,7 @@ from tests.election.kubernetes.state_store_harness import (
     ConfigMapStoreHarness,
     settle,
 )
-from tests.election.large_decision import all_withdrawn
+from tests.election.large_decision import mass_withdrawal
 
 UNREACHABLE_ERROR = KubernetesTemporary("nothing listens there.")
 UNKNOWN_OUTCOME_ERROR = KubernetesOutcomeUnknown("the line broke.")
@@ -443,7 +443,7 @@ async def test_foreign_config_map_is_left_alone(storage: ConfigMapStoreHarness) 
 
 
 def test_state_of_20000_flapping_endpoints_fits_in_the_configmap() -> None:
-    rng, record = random.Random(2), all_withdrawn(20_000)
+    rng, record = random.Random(2), mass_withdrawal(20_000)
     flaps = {member: Flaps(3, None, rng.random() * 600) for member in record.guard.flaps}
     loss_times = {member: rng.random() * 600 for member in record.guard.lost}
     record = replace(record, guard=replace(record.guard, flaps=flaps, lost=loss_times))
@@ -463,7 +463,7 @@ async def test_large_state_is_stored_packed_and_as_plain_json_again_once_small(
     storage: ConfigMapStoreHarness,
 ) -> None:
     """Releases that do not know the packed format refuse it, so it is used only while needed."""
-    record = all_withdrawn(4_000)
+    record = mass_withdrawal(4_000)
     guard = replace(record.guard, flaps={m: Flaps(3, None, 12.0) for m in record.guard.flaps})
     record = replace(record, guard=guard)
     holder, follower = storage.holder("a"), storage.holder("b")
@@ -472,12 +472,12 @@ async def test_large_state_is_stored_packed_and_as_plain_json_again_once_small(
         state = await holder.store.propose((DRAIN, record))
         assert state == state_after(DRAIN, record)
         data = stored_configmap(storage)["data"]
-        assert data.keys() == {PACKED, CLAIM_KEY}
+        assert data.keys() == {XZ_KEY, CLAIM_KEY}
         assert sum(map(len, data.values())) < STATE_BYTES_MAX
         async with running_store(follower.store) as published_states:
             assert published_states[0][0] == state
-        for corrupt_text in ("", "?", data[PACKED][:-8], data[PACKED][8:]):
-            edit_configmap(storage, **{PACKED: corrupt_text})
+        for corrupt_text in ("", "?", data[XZ_KEY][:-8], data[XZ_KEY][8:]):
+            edit_configmap(storage, **{XZ_KEY: corrupt_text})
             with pytest.RaisesGroup(StoreError, flatten_subgroups=True, allow_unwrapped=True):
                 await storage.holder("c").store.run(PublishedStates())
         edit_configmap(storage, **data)

@@ -13,7 +13,7 @@ from dnslb.net.kubernetes.session import WATCHES_MAX
 from tests.doubles.kubernetes_api.calls_and_faults import Fault
 from tests.doubles.kubernetes_api.config_files import NAME, NAMESPACE
 from tests.doubles.kubernetes_api.kinds import CONFIG_MAPS, LEASES, Document, Resource
-from tests.doubles.kubernetes_api.serving import ApiServerHarness, serving
+from tests.doubles.kubernetes_api.serving import ApiServerHarness, running_api
 from tests.election.kubernetes.real_client import real_client
 from tests.system.kubernetes.kube_namespace import Namespace
 
@@ -80,7 +80,7 @@ async def test_watch_ignores_other_objects(kube: Namespace) -> None:
 
 async def test_watch_resumes_after_the_server_timeout_without_relisting(tmp_path: Path) -> None:
     """Nothing is lost between the two, and nothing is listed again."""
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         kube_api.api.watch_s_max = 0.05
         async with kube_api.client().watch(ObjectKind.LEASE, NAME) as changes:
             assert await anext(changes) is None
@@ -93,7 +93,7 @@ async def test_watch_resumes_after_the_server_timeout_without_relisting(tmp_path
 
 
 async def test_watch_that_closes_immediately_is_reopened_with_a_delay(tmp_path: Path) -> None:
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         kube_api.api.watch_s_max = 0.0
         async with kube_api.client().watch(ObjectKind.LEASE, NAME) as changes:
             assert await anext(changes) is None
@@ -103,8 +103,8 @@ async def test_watch_that_closes_immediately_is_reopened_with_a_delay(tmp_path: 
 
 
 async def test_bookmarks_advance_the_resume_version(tmp_path: Path) -> None:
-    async with serving(tmp_path) as kube_api:
-        kube_api.api.bookmark_s, kube_api.api.watch_s_max = 0.02, 0.5
+    async with running_api(tmp_path) as kube_api:
+        kube_api.api.bookmark_interval_s, kube_api.api.watch_s_max = 0.02, 0.5
         async with (
             kube_api.client().watch(ObjectKind.LEASE, NAME) as changes,
             trio.open_nursery() as nursery,
@@ -123,7 +123,7 @@ async def test_bookmarks_advance_the_resume_version(tmp_path: Path) -> None:
 
 
 async def test_an_expired_version_lists_again(tmp_path: Path) -> None:
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         put_object(kube_api, LEASES, leaseTransitions=1)
         async with kube_api.client().watch(ObjectKind.LEASE, NAME) as changes:
             await wait_for_transitions(changes, 1)
@@ -137,7 +137,7 @@ async def test_an_expired_version_lists_again(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("status", [410, 429, 500, 503])
 async def test_a_watch_that_cannot_be_opened_lists_again(tmp_path: Path, status: int) -> None:
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         put_object(kube_api, LEASES, leaseTransitions=1)
         kube_api.api.faults.append(Fault(verb="watch", status=status, times=2))
         async with kube_api.client().watch(ObjectKind.LEASE, NAME) as changes:
@@ -149,14 +149,14 @@ async def test_a_watch_that_cannot_be_opened_lists_again(tmp_path: Path, status:
 
 
 async def test_a_connection_that_breaks_lists_again(tmp_path: Path) -> None:
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         put_object(kube_api, LEASES, leaseTransitions=1)
         async with kube_api.client().watch(ObjectKind.LEASE, NAME) as changes:
             await wait_for_transitions(changes, 1)
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(wait_for_transitions, changes, 2)
                 await kube_api.api.wait_watched()
-                kube_api.api.cut_watches()
+                kube_api.api.abort_watches()
                 put_object(kube_api, LEASES, leaseTransitions=2)
         assert request_verbs(kube_api)[:3] == ["list", "watch", "list"]
 
@@ -164,7 +164,7 @@ async def test_a_connection_that_breaks_lists_again(tmp_path: Path) -> None:
 async def test_watch_fails_when_the_server_is_gone(tmp_path: Path) -> None:
     """The watcher must learn that its last state may be stale."""
     async with (
-        serving(tmp_path) as kube_api,
+        running_api(tmp_path) as kube_api,
         kube_api.client().watch(ObjectKind.LEASE, NAME) as changes,
     ):
         assert await anext(changes) is None
@@ -183,7 +183,7 @@ async def watch_during_outage(kube_api: ApiServerHarness, changes: Changes) -> N
 
 
 async def test_lines_that_cannot_be_read_list_again(tmp_path: Path) -> None:
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         put_object(kube_api, LEASES, leaseTransitions=1)
         for line in (b"{}\n", b"nonsense\n", b'{"type":"X","object":{}}\n'):
             kube_api.api.faults.append(Fault(verb="watch", status=200, body=line))
@@ -194,7 +194,7 @@ async def test_lines_that_cannot_be_read_list_again(tmp_path: Path) -> None:
 
 
 async def test_malformed_list_response_raises_an_invalid_response_error(tmp_path: Path) -> None:
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         for body in (b"{}", b'{"kind":"LeaseList","metadata":{"resourceVersion":"1"}}'):
             kube_api.api.faults.append(Fault(verb="list", status=200, body=body))
             async with kube_api.client().watch(ObjectKind.LEASE, NAME) as changes:
@@ -204,7 +204,7 @@ async def test_malformed_list_response_raises_an_invalid_response_error(tmp_path
 
 async def test_watches_that_are_given_up_leave_no_thread_behind(tmp_path: Path) -> None:
     """The test abandons more watches, one after the other, than may be open at once."""
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         client = kube_api.client()
         rounds = WATCHES_MAX * 2
         for _ in range(rounds):
@@ -221,7 +221,7 @@ async def test_watches_that_are_given_up_leave_no_thread_behind(tmp_path: Path) 
 
 
 async def test_a_watch_that_is_given_up_while_it_opens_is_closed(tmp_path: Path) -> None:
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         kube_api.api.faults.append(Fault(verb="watch", delay_s=0.3))
         async with kube_api.client().watch(ObjectKind.LEASE, NAME) as changes:
             assert await anext(changes) is None

@@ -232,7 +232,7 @@ class RaftCluster:
                         nursery.start_soon(
                             member.store.run, lambda state, age: daemon.states.append((state, age))
                         )
-                        nursery.start_soon(member.watched_elector.run, daemon.leases.append)
+                        nursery.start_soon(member.guarded_elector.run, daemon.leases.append)
                     nursery.start_soon(member.source.run, daemon.deliver, daemon.monitors)
                     task_status.started()
         finally:

@@ -10,7 +10,7 @@ from typing import TypeVar
 
 from dnslb.election.raft.consensus.context import RaftSettings
 from dnslb.election.raft.consensus.core import Effects, RaftMember
-from dnslb.election.raft.consensus.lease import LAN
+from dnslb.election.raft.consensus.lease import LAN_TIMINGS
 from dnslb.election.raft.consensus.log import (
     RaftConfiguration,
     RaftEntry,
@@ -84,7 +84,7 @@ class MemberHarness:
         settings: RaftSettings | None = None,
         nonvoters: str = "",
     ) -> None:
-        self.settings = settings or RaftSettings(LAN)
+        self.settings = settings or RaftSettings(LAN_TIMINGS)
         self.mono = 100.0
         self.sent_messages: list[tuple[str, Message]] = []
         self.proposal_results: list[ProposalResult] = []
@@ -96,9 +96,9 @@ class MemberHarness:
         self.start()
 
     def start(self) -> None:
-        self.machine = RecordingStateMachine()
+        self.state_machine = RecordingStateMachine()
         self.member = RaftMember(
-            "a", RaftLog(self.store), self.machine, self.settings, random.Random(1), self.now
+            "a", RaftLog(self.store), self.state_machine, self.settings, random.Random(1), self.now
         )
 
     def restart(self) -> None:

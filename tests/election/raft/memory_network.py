@@ -13,7 +13,7 @@ import trio.testing
 from dnslb.election.raft.consensus.messages import MESSAGE_BYTES_MAX, Message
 from dnslb.election.raft.network import transport
 from dnslb.election.raft.network.handshake import (
-    ADMISSION_S,
+    ADMISSION_TIMEOUT_S,
     MAGIC,
     ConnectionFailure,
     FrameReader,
@@ -97,7 +97,7 @@ class Network:
         new_transport = Transport(driver, dial=dial, rng=random.Random(1), **verify_peer)
         await self.nursery.start(new_transport.run)
         # From now on it takes part without the word of those who are not here.
-        await trio.sleep(ADMISSION_S + SETTLED_S)
+        await trio.sleep(ADMISSION_TIMEOUT_S + SETTLED_S)
         self.transports[member_id], self.drivers[member_id] = new_transport, driver
         return new_transport
 

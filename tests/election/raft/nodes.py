@@ -12,7 +12,7 @@ import trio.testing
 
 from dnslb.election.raft.consensus.context import RaftSettings
 from dnslb.election.raft.consensus.core import RaftMember, bootstrap_cluster
-from dnslb.election.raft.consensus.lease import LAN
+from dnslb.election.raft.consensus.lease import LAN_TIMINGS
 from dnslb.election.raft.consensus.log import RaftLog, RaftServer, RaftStorage
 from dnslb.election.raft.node import RaftNode
 from dnslb.errors import StoreError
@@ -30,7 +30,7 @@ class RunningNode:
     clock: FakeClock = field(default_factory=FakeClock)
     version: int = 1
     node: RaftNode | None = None
-    machine: RecordingStateMachine = field(default_factory=RecordingStateMachine)
+    state_machine: RecordingStateMachine = field(default_factory=RecordingStateMachine)
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
     refusals: list[str] = field(default_factory=list)
     stream_scopes: list[trio.CancelScope] = field(default_factory=list)
@@ -60,11 +60,11 @@ class NodeCluster:
             assert bootstrap_cluster(
                 log, member_id=member_id, address=f"{member_id}:1", cluster_id="c1", epoch=7
             )
-        running_node.machine = RecordingStateMachine()
-        settings = RaftSettings(LAN, command_version=running_node.version)
+        running_node.state_machine = RecordingStateMachine()
+        settings = RaftSettings(LAN_TIMINGS, command_version=running_node.version)
         rng = random.Random(member_id)
         member = RaftMember(
-            member_id, log, running_node.machine, settings, rng, running_node.clock.now()
+            member_id, log, running_node.state_machine, settings, rng, running_node.clock.now()
         )
 
         has_lease = False

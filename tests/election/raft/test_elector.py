@@ -9,7 +9,7 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.election.raft.consensus.lease import LAN, promise_s
+from dnslb.election.raft.consensus.lease import LAN_TIMINGS, promise_s
 from dnslb.election.raft.storage.state_machine import RecordMarkers
 from dnslb.election.resignation_backoff import PAUSE_S_MIN
 from dnslb.errors import CommandRefused, StoreError, StoreUncertain
@@ -78,7 +78,7 @@ async def test_restarted_bootstrap_member_waits_for_any_earlier_lease_to_expire(
         a.leases.clear()
         await cluster.open("a")
         await cluster.wait_lease()
-        assert trio.current_time() - started_at >= promise_s(LAN.lease_s)
+        assert trio.current_time() - started_at >= promise_s(LAN_TIMINGS.lease_s)
 
 
 async def test_bootstrap_that_was_left_in_a_unit_file_changes_nothing(
@@ -191,7 +191,7 @@ async def test_new_leader_is_elected_after_the_leader_fails(
         assert successor.lease is not None
         assert old_lease is not None
         assert successor.lease.token > old_lease.token
-        assert trio.current_time() - started_at < 2 * LAN.election_s_max
+        assert trio.current_time() - started_at < 2 * LAN_TIMINGS.election_s_max
 
 
 # ------------------------------------------------------------------------------------ handing over

@@ -10,7 +10,7 @@ import trio
 import trio.testing
 
 from dnslb.election.raft.consensus.core import bootstrap_cluster
-from dnslb.election.raft.consensus.lease import LAN
+from dnslb.election.raft.consensus.lease import LAN_TIMINGS
 from dnslb.election.raft.consensus.log import COMMAND_BYTES_MAX, RaftLog, RaftServer
 from dnslb.election.raft.consensus.proposals import PENDING_MAX
 from dnslb.election.raft.storage.sqlite_store import SqliteStore
@@ -34,7 +34,7 @@ async def test_members_join_replicate_and_survive_a_leader_failure(autojump_cloc
         await successor.node.propose(b"two")
         restarted_node = await cluster.start("a")
         await trio.sleep(1)
-        assert restarted_node.machine.lines == [b"one", b"two"]
+        assert restarted_node.state_machine.lines == [b"one", b"two"]
         assert (restarted_node.member.role, restarted_node.member.leader) == (
             "follower",
             successor.id,
@@ -59,7 +59,7 @@ async def test_concurrent_proposals_cost_one_sync_per_member(autojump_clock: Clo
         batches_after = [len(store.batches) for store in stores if isinstance(store, MemoryStore)]
         assert batches_after == [count + 1 for count in batches_before]
         assert len(indexes) == 100
-        assert sorted(map(int, leader.machine.lines)) == list(range(100))
+        assert sorted(map(int, leader.state_machine.lines)) == list(range(100))
 
 
 async def test_concurrent_proposals_are_refused_individually(autojump_clock: Clock) -> None:
@@ -99,7 +99,10 @@ async def test_a_leader_that_stops_is_succeeded_within_an_election_and_a_lease(
         began_at = trio.current_time()
         cluster.nodes["a"].scope.cancel()
         await cluster.wait_leader(ignore="a")
-        assert trio.current_time() - began_at < LAN.election_s_max + LAN.lease_s * 1.1 + 0.1
+        assert (
+            trio.current_time() - began_at
+            < LAN_TIMINGS.election_s_max + LAN_TIMINGS.lease_s * 1.1 + 0.1
+        )
 
 
 async def test_membership_and_state_survive_a_full_cluster_restart(autojump_clock: Clock) -> None:
@@ -112,7 +115,7 @@ async def test_membership_and_state_survive_a_full_cluster_restart(autojump_cloc
             await cluster.start(member_id)
         new_leader = await cluster.wait_leader()
         assert new_leader.member.configuration.voters == {"a", "b", "c"}
-        assert new_leader.machine.lines == [b"kept"]
+        assert new_leader.state_machine.lines == [b"kept"]
 
 
 async def test_leader_without_quorum_steps_down_and_fails_verification(
@@ -153,7 +156,7 @@ async def test_full_disk_stops_the_node_and_the_others_elect_a_new_leader(
         with pytest.raises(StoreError):
             await leader.node.propose(b"x")
         successor = await cluster.wait_leader(ignore="a")
-        assert successor.machine.lines == []
+        assert successor.state_machine.lines == []
         assert isinstance(leader.error, BaseExceptionGroup)
 
 
@@ -164,7 +167,7 @@ async def test_a_wall_clock_that_is_set_drops_the_lease(autojump_clock: Clock) -
         assert lease is not None
         leader.clock.jump_wall(3600)
         losses_before = leader.lost_leases
-        await trio.sleep(LAN.heartbeat_s + 0.01)
+        await trio.sleep(LAN_TIMINGS.heartbeat_s + 0.01)
         assert leader.lost_leases == losses_before + 1
         assert leader.member.lease() is not None
         leader.clock.jump_wall(0.5)
@@ -270,6 +273,6 @@ async def test_node_with_a_sqlite_store_keeps_its_state_across_a_restart(
         cluster.nodes["a"] = replace(leader, store=SqliteStore(tmp_path))
         restarted_node = await cluster.start("a")
         await cluster.wait_leader()
-        assert restarted_node.machine.lines == [b"one", b"two", b"three"]
+        assert restarted_node.state_machine.lines == [b"one", b"two", b"three"]
         nursery.cancel_scope.cancel()
         restarted_node.store.close()

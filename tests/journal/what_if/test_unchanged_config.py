@@ -32,7 +32,7 @@ def compare_replay(directory, settings) -> list[ChangeComparison]:
     result = simulate_what_if(archive, settings, begins_wall)
     real_changes = [view for view in archive.changes(begins_wall) if view.applied_wall]
     return compare(
-        [view for view in real_changes if not result.was_inactive_during(view)], result.made
+        [view for view in real_changes if not result.was_inactive_during(view)], result.simulated
     )
 
 
@@ -47,7 +47,7 @@ def test_each_member_replays_the_changes_of_all_leaders(tmp_path) -> None:
     for _ in range(20):
         votes |= dict.fromkeys(rng.sample([*votes], 2), rng.choice(["up", "down"]))
         if rng.random() < 0.3:
-            pair.leader.lose_answers(landed=True)
+            pair.leader.lose_responses(landed=True)
         pair.vote_all(votes)
         pair.wait(rng.randrange(20))
         if rng.random() < 0.3:
@@ -152,14 +152,14 @@ def test_serial_increment_is_replayed_as_such_and_not_as_a_ttl_edit(tmp_path) ->
     record(sim, tmp_path, "0").start()
     sim.vote_all("up")
     sim.wait(30)
-    sim.serial_fell = True
+    sim.serial_decreased = True
     sim.wait(400)
-    (real_change,) = sim.applied[-1].changes
+    (real_change,) = sim.applied_plans[-1].changes
     assert real_change.renews
     archive = JournalArchive(tmp_path)
     _, replayed_change = simulate_what_if(
         archive, sim.settings, archive.earliest_complete_time()
-    ).made
+    ).simulated
     assert replayed_change.change == real_change
 
 

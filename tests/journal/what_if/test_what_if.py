@@ -121,8 +121,8 @@ class RapidWakeController(Controller):
 
 def test_simulated_time_advances_even_if_deadline_is_always_due(sim, run, monkeypatch) -> None:
     monkeypatch.setattr(simulation_module, "Controller", RapidWakeController)
-    monkeypatch.setattr(outage_module, "OBSERVE_S", 0.5)
-    monkeypatch.setattr(outage_module, "SETTLE_S", 0.5)
+    monkeypatch.setattr(outage_module, "OUTAGE_DURATION_S", 0.5)
+    monkeypatch.setattr(outage_module, "WARM_UP_S", 0.5)
     code, _ = run(simulate, "--down", "agent:a1")
     assert code == 0
 

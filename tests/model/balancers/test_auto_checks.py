@@ -8,8 +8,8 @@ from dnslb.advice.check_failures import describe_detection_failure, detection_fa
 from dnslb.compat.reasons import decode_reason
 from dnslb.model.balancers.auto_checks import (
     HAS_SITE,
-    LIVING,
     PAGE,
+    UP_RANGES,
     AutoCheck,
     DetectionResult,
     StoredAutoCheck,
@@ -117,16 +117,16 @@ def test_missing_page_fails_check_only_if_page_existed_at_detection() -> None:
     assert page.monitor.expect == PAGE
     assert (port.monitor.url, port.monitor.interval_s) == ("tcp://192.0.2.1:443", 1.0)
     api, _ = endpoints_of(server, AutoCheck("https", 443, 404))
-    assert api.monitor.expect == LIVING
+    assert api.monitor.expect == UP_RANGES
     login_check, _ = endpoints_of(
         server, AutoCheck("http", 80, leads_to="https://login.example.com")
     )
     assert login_check.monitor.expect == (300, 399, *PAGE)
     assert login_check.monitor.http is not None
-    assert login_check.monitor.http.expression == HAS_SITE
+    assert login_check.monitor.http.body_regex == HAS_SITE
     forbidden_check, _ = endpoints_of(server, AutoCheck("http", 80, 403))
-    assert forbidden_check.monitor.expect == LIVING
-    assert forbidden_check.monitor.http.expression == HAS_SITE
+    assert forbidden_check.monitor.expect == UP_RANGES
+    assert forbidden_check.monitor.http.body_regex == HAS_SITE
     not_found_check, _ = endpoints_of(server, AutoCheck("http", 80, 404))
     assert not_found_check.monitor.http is None
 

@@ -118,7 +118,7 @@ def change_ids(release: str) -> dict[str, str]:
     return ids
 
 
-def compute(release: str) -> dict[str, object]:
+def compute_digests(release: str) -> dict[str, object]:
     """Return the digests of everything that this release supports."""
     with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory):
         Path("ca.pem").write_text((DIGESTS_DIR / "ca.pem").read_text())
@@ -133,4 +133,4 @@ def compute(release: str) -> dict[str, object]:
 
 
 if __name__ == "__main__":
-    sys.stdout.write(json.dumps(compute(sys.argv[1]), indent=1) + "\n")
+    sys.stdout.write(json.dumps(compute_digests(sys.argv[1]), indent=1) + "\n")

@@ -13,11 +13,18 @@ from pathlib import Path
 from types import CodeType
 
 DIGESTS_DIR = Path(__file__).resolve().parent
-CLASSES = {"Monitor", "Endpoint", "EndpointSource", "Policy", "LoadBalancer", "GuardSettings"}
-CLASSES |= {"HttpOptions", "Sourced", "Address", "Secret"}
+RENAMED_CLASSES = {
+    "Monitor",
+    "Endpoint",
+    "EndpointSource",
+    "Policy",
+    "LoadBalancer",
+    "GuardSettings",
+}
+RENAMED_CLASSES |= {"HttpOptions", "Sourced", "Address", "Secret"}
 FIELDS = {"rise", "dead_codes", "priority", "patterns", "down_after_s", "policy"}
 FIELDS |= {"max_withdraw_total", "server_name", "rtype"}
-NAMES = CLASSES | FIELDS
+NAMES = RENAMED_CLASSES | FIELDS
 original_get_code = SourceFileLoader.get_code
 
 

@@ -162,7 +162,7 @@ def test_signature_is_valid_only_for_its_request_key_and_time() -> None:
         replace(request, signer=other_key),
         replace(request, signer=other_name),
         replace(request, signer=None),
-        replace(request, wall=now + 400),
+        replace(request, signed_wall=now + 400),
     ):
         with pytest.raises(BadMessage):
             parse_response(wire, wrong_request)
@@ -184,7 +184,7 @@ def overwrite_at(offset: int, data: bytes) -> Callable[[bytes], bytes]:
 
 
 QUESTION_END = 12 + len(encode_name(WWW)) + 4
-FIRST_TYPE = QUESTION_END + 2
+FIRST_TYPE_OFFSET = QUESTION_END + 2
 OVERLONG_NAME = b"".join(b"\x3f" + bytes([97 + i]) * 63 for i in range(4)) + b"\0"
 
 
@@ -207,10 +207,10 @@ OVERLONG_NAME = b"".join(b"\x3f" + bytes([97 + i]) * 63 for i in range(4)) + b"\
         overwrite_at(QUESTION_END, b"\xc0\xff"),
         overwrite_at(QUESTION_END, bytes([0xC0, QUESTION_END])),
         overwrite_at(QUESTION_END, b"\x7f"),
-        lambda wire: wire[:QUESTION_END] + OVERLONG_NAME + wire[FIRST_TYPE:],
-        overwrite_at(FIRST_TYPE + 3, b"\3"),
-        overwrite_at(FIRST_TYPE + 8, b"\0\3"),
-        overwrite_at(FIRST_TYPE + 8, b"\xff\xff"),
+        lambda wire: wire[:QUESTION_END] + OVERLONG_NAME + wire[FIRST_TYPE_OFFSET:],
+        overwrite_at(FIRST_TYPE_OFFSET + 3, b"\3"),
+        overwrite_at(FIRST_TYPE_OFFSET + 8, b"\0\3"),
+        overwrite_at(FIRST_TYPE_OFFSET + 8, b"\xff\xff"),
     ],
     ids=[
         *("empty", "no header", "cut", "more behind it", "other id", "no response", "an update"),

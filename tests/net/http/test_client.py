@@ -31,7 +31,7 @@ from tests.patience import WAIT_TIMEOUT_S
 
 async def call_etcd(url: str) -> None:
     http = EtcdHttp([url], TlsFiles())
-    await http.refresh()
+    await http.reload_certificates()
     await http.call(url, "GET", "/")
 
 
@@ -225,13 +225,13 @@ async def test_failure_reports_whether_request_was_sent_and_partial_response(
         ResponseTimeout, match=r"no complete response within 0\.2 s"
     ) as timeout_error:
         await send_request(client, url, s_max=0.2)
-    assert (timeout_error.value.was_sent, timeout_error.value.partial) == (True, partial_response)
+    assert (timeout_error.value.was_sent, timeout_error.value.response) == (True, partial_response)
     with pytest.raises(ResponseTooLarge, match="the response exceeds 3 bytes") as size_error:
         await send_request(client, url, bytes_max=3)
-    assert (size_error.value.was_sent, size_error.value.partial) == (True, partial_response)
+    assert (size_error.value.was_sent, size_error.value.response) == (True, partial_response)
     with pytest.raises(HttpFailure, match="illegal status line") as syntax_error:
         await send_request(client, url)
-    assert (syntax_error.value.was_sent, syntax_error.value.partial) == (True, None)
+    assert (syntax_error.value.was_sent, syntax_error.value.response) == (True, None)
     await client.aclose()
 
 

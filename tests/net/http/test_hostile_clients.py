@@ -15,8 +15,8 @@ from dnslb.net.http.server_connection import RejectionReason
 from dnslb.net.listeners import PeerIdentity
 from tests.net.raw_clients import (
     SMALL_LIMITS,
-    GoodClient,
     HttpServerHarness,
+    KeepAliveClient,
     assert_responds_promptly,
     connect,
     read_all,
@@ -283,7 +283,9 @@ async def test_malicious_request_is_rejected_without_affecting_other_clients(
     response = bytearray()
     sent_bytes = 0
     async with trio.open_nursery() as nursery:
-        good_client = GoodClient(connect(httpd, nursery, PeerIdentity(address=("192.0.2.7", 1))))
+        good_client = KeepAliveClient(
+            connect(httpd, nursery, PeerIdentity(address=("192.0.2.7", 1)))
+        )
         attacker = connect(httpd, nursery, PeerIdentity(address=("192.0.2.66", 1)))
 
         async def read(*, task_status: trio.TaskStatus[None]) -> None:
@@ -329,7 +331,9 @@ async def test_stalled_reader_is_disconnected_after_send_timeout(
 ) -> None:
     httpd = HttpServerHarness()
     async with trio.open_nursery() as nursery:
-        good_client = GoodClient(connect(httpd, nursery, PeerIdentity(address=("192.0.2.7", 1))))
+        good_client = KeepAliveClient(
+            connect(httpd, nursery, PeerIdentity(address=("192.0.2.7", 1)))
+        )
         await assert_responds_promptly(good_client)
         # Nothing is sent on this pair that is not being read at the same moment.
         client_end, server_end = trio.testing.lockstep_stream_pair()

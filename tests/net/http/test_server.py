@@ -14,8 +14,8 @@ from dnslb.net.listeners import PeerIdentity, UnixCredentials
 from tests.net.raw_clients import (
     GET,
     SMALL_LIMITS,
-    GoodClient,
     HttpServerHarness,
+    KeepAliveClient,
     assert_responds_promptly,
     connect,
     read_all,
@@ -36,7 +36,7 @@ async def test_connection_flood_from_one_peer_does_not_evict_another(
 ) -> None:
     httpd = HttpServerHarness()
     async with trio.open_nursery() as nursery:
-        good_client = GoodClient(connect(httpd, nursery, peer_at("192.0.2.7")))
+        good_client = KeepAliveClient(connect(httpd, nursery, peer_at("192.0.2.7")))
         await assert_responds_promptly(good_client)
         flood_streams = [connect(httpd, nursery, peer_at("192.0.2.66")) for _ in range(100)]
         await wait_all_tasks_blocked()
@@ -44,7 +44,7 @@ async def test_connection_flood_from_one_peer_does_not_evict_another(
         assert httpd.kinds == [RejectionReason.EVICTED] * 90
         await assert_responds_promptly(good_client)
         assert await read_all(flood_streams[0]) == b""  # the longest idle had to go
-        newcomer = GoodClient(connect(httpd, nursery, peer_at("192.0.2.8")))
+        newcomer = KeepAliveClient(connect(httpd, nursery, peer_at("192.0.2.8")))
         await assert_responds_promptly(newcomer)
         httpd.server.shutdown()
 
@@ -55,7 +55,7 @@ async def test_full_server_evicts_from_peer_with_most_connections(
     httpd = HttpServerHarness()
     async with trio.open_nursery() as nursery:
         light_clients = [
-            GoodClient(connect(httpd, nursery, peer_at(f"192.0.2.{n}"))) for n in range(12)
+            KeepAliveClient(connect(httpd, nursery, peer_at(f"192.0.2.{n}"))) for n in range(12)
         ]
         for client in light_clients:
             await assert_responds_promptly(client)
@@ -63,7 +63,9 @@ async def test_full_server_evicts_from_peer_with_most_connections(
             connect(httpd, nursery, peer_at("192.0.2.66"))
         await wait_all_tasks_blocked()
         assert httpd.server.stats.open == SMALL_LIMITS.connections_max
-        newcomers = [GoodClient(connect(httpd, nursery, peer_at(f"192.0.2.{n}"))) for n in (80, 81)]
+        newcomers = [
+            KeepAliveClient(connect(httpd, nursery, peer_at(f"192.0.2.{n}"))) for n in (80, 81)
+        ]
         for client in newcomers + light_clients:
             await assert_responds_promptly(client)
         assert [str(peer) for _kind, peer, _ in httpd.refusals] == ["192.0.2.66:50000"] * 2
@@ -96,7 +98,9 @@ async def test_unix_connection_limit_applies_per_user(autojump_clock: MockClock)
         await wait_all_tasks_blocked()
         assert httpd.server.stats.open == SMALL_LIMITS.connections_per_peer_max
         await assert_responds_promptly(
-            GoodClient(connect(httpd, nursery, PeerIdentity(credentials=UnixCredentials(5, 0, 0))))
+            KeepAliveClient(
+                connect(httpd, nursery, PeerIdentity(credentials=UnixCredentials(5, 0, 0)))
+            )
         )
         httpd.server.shutdown()
 
@@ -137,7 +141,7 @@ async def test_shutdown_closes_idle_connections_immediately(autojump_clock: Mock
     httpd = HttpServerHarness()
     async with trio.open_nursery() as nursery:
         idle_stream, keepalive_stream = connect(httpd, nursery), connect(httpd, nursery)
-        await assert_responds_promptly(GoodClient(keepalive_stream))
+        await assert_responds_promptly(KeepAliveClient(keepalive_stream))
         await wait_all_tasks_blocked()
         httpd.server.shutdown()
         assert (await read_all(idle_stream), await read_all(keepalive_stream)) == (b"", b"")
@@ -220,7 +224,7 @@ async def test_serves_its_listeners_until_the_shutdown(autojump_clock: MockClock
         for listener in listeners:
             client_end, server_end = trio.testing.memory_stream_pair()
             await listener.send_channel.send(server_end)
-            await assert_responds_promptly(GoodClient(client_end))
+            await assert_responds_promptly(KeepAliveClient(client_end))
         client_end, server_end = trio.testing.memory_stream_pair()
         await listeners[0].send_channel.send(server_end)
         await client_end.send_all(b"GET /slow HTTP/1.1\r\nHost: x\r\n\r\n")
@@ -258,7 +262,7 @@ EXCHANGE = (
 async def _exchange_until(httpd: HttpServerHarness, byte_count: int, interruption: str) -> None:
     """Sends ``byte_count`` bytes, one by one, lets the server see each; then something happens."""
     async with trio.open_nursery() as nursery:
-        good_client = GoodClient(connect(httpd, nursery, peer_at("192.0.2.7")))
+        good_client = KeepAliveClient(connect(httpd, nursery, peer_at("192.0.2.7")))
         await assert_responds_promptly(good_client)
         stream = connect(httpd, nursery, peer_at("192.0.2.66"))
         for n in range(byte_count):
@@ -356,7 +360,7 @@ def test_zero_or_negative_limits_are_rejected(name: str) -> None:
 async def test_zero_body_limit_allows_only_requests_without_body(autojump_clock: MockClock) -> None:
     httpd = HttpServerHarness(HttpLimits(body_bytes_max=0))
     async with trio.open_nursery() as nursery:
-        client = GoodClient(connect(httpd, nursery))
+        client = KeepAliveClient(connect(httpd, nursery))
         assert (await client.request("/fine"))[0] == 200
         assert (await client.request("/echo", b"x"))[0] == 413
         httpd.server.shutdown()

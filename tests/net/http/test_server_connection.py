@@ -12,8 +12,8 @@ from dnslb.net.listeners import PeerIdentity
 from tests.net.raw_clients import (
     GET,
     GET_CLOSE,
-    GoodClient,
     HttpServerHarness,
+    KeepAliveClient,
     assert_responds_promptly,
     connect,
     read_all,
@@ -142,7 +142,7 @@ async def test_previously_received_bytes_are_part_of_the_request(
 async def test_handler_error_response_keeps_connection_alive(
     httpd: HttpServerHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
-    client = GoodClient(connect(httpd, nursery))
+    client = KeepAliveClient(connect(httpd, nursery))
     assert await client.request("/forbidden") == (403, b"Not for you.\n")
     await assert_responds_promptly(client)
 
@@ -150,7 +150,7 @@ async def test_handler_error_response_keeps_connection_alive(
 async def test_handler_exception_returns_500_and_keeps_connection_alive(
     httpd: HttpServerHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
-    client = GoodClient(connect(httpd, nursery))
+    client = KeepAliveClient(connect(httpd, nursery))
     status, text = await client.request("/raises")
     assert status == 500
     assert b"boom" not in text
@@ -164,7 +164,7 @@ async def test_handler_exception_returns_500_and_keeps_connection_alive(
 async def test_handler_timeout_returns_503(
     httpd: HttpServerHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
-    client = GoodClient(connect(httpd, nursery))
+    client = KeepAliveClient(connect(httpd, nursery))
     status, text = await client.request("/stuck")
     assert (status, trio.current_time()) == (503, httpd.limits.handler_s)
     assert b"may have taken effect" in text
@@ -175,7 +175,7 @@ async def test_handler_timeout_returns_503(
 async def test_exception_in_stream_aborts_only_that_connection(
     httpd: HttpServerHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
-    good_client = GoodClient(connect(httpd, nursery))
+    good_client = KeepAliveClient(connect(httpd, nursery))
     response = await send_request(
         httpd, nursery, b"GET /raises-in-stream HTTP/1.1\r\nHost: x\r\n\r\n"
     )
@@ -263,5 +263,5 @@ async def test_exceeding_total_body_size_limit_returns_503(
     assert response.startswith(b"HTTP/1.1 503 ")
     assert b"retry-after: 1\r\n" in response
     assert httpd.kinds[0] is RejectionReason.BODIES_SIZE
-    await assert_responds_promptly(GoodClient(connect(httpd, nursery)))
+    await assert_responds_promptly(KeepAliveClient(connect(httpd, nursery)))
     nursery.cancel_scope.cancel()

@@ -25,8 +25,8 @@ from tests.net.raw_clients import (
     HOST,
     LONG_TIMEOUT_LIMITS,
     SMALL_LIMITS,
-    GoodClient,
     HttpServerHarness,
+    KeepAliveClient,
     connect,
     read_all,
 )
@@ -48,7 +48,7 @@ def agent_context(authority: Authority) -> ssl.SSLContext:
 
 
 @asynccontextmanager
-async def serving(
+async def running_server(
     httpd: HttpServerHarness, listeners: list[trio.abc.Listener[trio.abc.Stream]]
 ) -> AsyncIterator[trio.Nursery]:
     async with trio.open_nursery() as nursery:
@@ -59,10 +59,10 @@ async def serving(
 
 
 @asynccontextmanager
-async def serving_tls(httpd: HttpServerHarness, files: TlsFiles) -> AsyncIterator[int]:
+async def running_tls_server(httpd: HttpServerHarness, files: TlsFiles) -> AsyncIterator[int]:
     context = ReloadingContext(files, server_context, on_problem=httpd.errors.append).context
     listeners = await open_tcp(0)
-    async with serving(httpd, [TlsListener(listener, context) for listener in listeners]):
+    async with running_server(httpd, [TlsListener(listener, context) for listener in listeners]):
         yield bound_port(listeners[0])
 
 
@@ -86,9 +86,9 @@ async def read_to_end(stream: trio.abc.ReceiveStream) -> bytes:
 
 async def test_unix_socket_request_carries_peer_credentials(tmp_path: Path) -> None:
     httpd, path = HttpServerHarness(LONG_TIMEOUT_LIMITS), tmp_path / "a.sock"
-    async with serving(httpd, [await open_unix(path)]):
+    async with running_server(httpd, [await open_unix(path)]):
         stream = await trio.open_unix_socket(str(path))
-        assert await GoodClient(stream).request("/echo", b"hi") == (200, b"hi")
+        assert await KeepAliveClient(stream).request("/echo", b"hi") == (200, b"hi")
         await stream.aclose()
     (request,) = httpd.requests
     assert request.peer.credentials is not None
@@ -101,7 +101,7 @@ async def test_status_413_is_delivered_while_client_is_still_sending(tmp_path: P
     httpd = HttpServerHarness(LONG_TIMEOUT_LIMITS)
     unix_listener = await open_unix(tmp_path / "a.sock")
     (tcp_listener,) = await open_tcp(0)
-    async with serving(httpd, [unix_listener, tcp_listener]):
+    async with running_server(httpd, [unix_listener, tcp_listener]):
         for stream in (
             await trio.open_unix_socket(str(tmp_path / "a.sock")),
             await trio.open_tcp_stream("127.0.0.1", bound_port(tcp_listener)),
@@ -119,10 +119,10 @@ async def test_tls_request_carries_client_certificate_names(
     server_files: TlsFiles, agent_context: ssl.SSLContext
 ) -> None:
     httpd = HttpServerHarness(LONG_TIMEOUT_LIMITS)
-    async with serving_tls(httpd, server_files) as port:
+    async with running_tls_server(httpd, server_files) as port:
         stream = await tls_stream(port, agent_context)
         assert stream.selected_alpn_protocol() == "http/1.1"
-        client = GoodClient(stream)
+        client = KeepAliveClient(stream)
         assert await client.request("/echo", b"x" * 9000) == (200, b"x" * 9000)
         assert await client.request("/fine") == (200, b"fine\n")
         await stream.aclose()
@@ -137,7 +137,7 @@ async def test_tls_connection_ends_with_close_notify(
     server_files: TlsFiles, agent_context: ssl.SSLContext
 ) -> None:
     httpd = HttpServerHarness(LONG_TIMEOUT_LIMITS)
-    async with serving_tls(httpd, server_files) as port:
+    async with running_tls_server(httpd, server_files) as port:
         stream = await tls_stream(port, agent_context)  # not https_compatible: a cut raises
         await stream.send_all(GET_CLOSE)
         assert (await read_all(stream)).endswith(b"fine\n")
@@ -151,7 +151,7 @@ async def test_garbage_instead_of_tls_handshake_closes_connection(
     server_files: TlsFiles, agent_context: ssl.SSLContext, first_bytes: bytes
 ) -> None:
     httpd = HttpServerHarness(LONG_TIMEOUT_LIMITS)
-    async with serving_tls(httpd, server_files) as port:
+    async with running_tls_server(httpd, server_files) as port:
         for _ in range(20):
             junk_stream = await trio.open_tcp_stream("127.0.0.1", port)
             await junk_stream.send_all(first_bytes)
@@ -159,7 +159,7 @@ async def test_garbage_instead_of_tls_handshake_closes_connection(
             assert await read_to_end(junk_stream) == b""
             await junk_stream.aclose()
         valid_stream = await tls_stream(port, agent_context)
-        assert await GoodClient(valid_stream).request() == (200, b"fine\n")
+        assert await KeepAliveClient(valid_stream).request() == (200, b"fine\n")
         assert httpd.server.stats.open == 1
         await valid_stream.aclose()
     assert httpd.kinds == [RejectionReason.HANDSHAKE_FAILED] * 20
@@ -173,13 +173,13 @@ async def test_client_without_valid_certificate_is_disconnected(
     foreign_files = Authority.make(tmp_path / "foreign").issue("agent1", "agent1.example.org")
     anonymous_context = client_context(TlsFiles(ca=server_files.ca))
     wrong_ca = client_context(TlsFiles(server_files.ca, foreign_files.cert, foreign_files.key))
-    async with serving_tls(httpd, server_files) as port:
+    async with running_tls_server(httpd, server_files) as port:
         for context in (anonymous_context, wrong_ca):
             stream = await tls_stream(port, context)  # TLS 1.3: this succeeds
             assert await read_to_end(stream) == b""
             await trio.aclose_forcefully(stream)
         valid_stream = await tls_stream(port, agent_context)
-        assert await GoodClient(valid_stream).request() == (200, b"fine\n")
+        assert await KeepAliveClient(valid_stream).request() == (200, b"fine\n")
         await valid_stream.aclose()
     assert [(kind, sentence) for kind, _peer, sentence in httpd.refusals] == [
         (RejectionReason.HANDSHAKE_FAILED, "the peer presented no certificate"),
@@ -195,10 +195,10 @@ async def test_many_idle_connections_do_not_block_valid_client(
     server_files: TlsFiles, agent_context: ssl.SSLContext
 ) -> None:
     httpd = HttpServerHarness(LONG_TIMEOUT_LIMITS)
-    async with serving_tls(httpd, server_files) as port:
+    async with running_tls_server(httpd, server_files) as port:
         idle_streams = [await trio.open_tcp_stream("127.0.0.1", port) for _ in range(100)]
         valid_stream = await tls_stream(port, agent_context)
-        assert await GoodClient(valid_stream).request() == (200, b"fine\n")
+        assert await KeepAliveClient(valid_stream).request() == (200, b"fine\n")
         await valid_stream.aclose()
         for stream in idle_streams:
             await stream.aclose()
@@ -214,7 +214,7 @@ async def test_tls_client_that_sends_nothing_times_out(
         client_end, server_end = trio.testing.memory_stream_pair()
         stream = trio.SSLStream(server_end, server_context(server_files), server_side=True)
         nursery.start_soon(httpd.server.serve_stream, stream)
-        good_client = GoodClient(connect(httpd, nursery))
+        good_client = KeepAliveClient(connect(httpd, nursery))
         assert (await good_client.request(), trio.current_time()) == ((200, b"fine\n"), 0)
         assert await read_all(client_end) == b""
         assert trio.current_time() == SMALL_LIMITS.handshake_s

@@ -21,11 +21,11 @@ from dnslb.errors import (
     KubernetesTemporary,
 )
 from dnslb.net.clock import boot_s
-from dnslb.net.kubernetes.session import CALLS_MAX, connector
+from dnslb.net.kubernetes.session import CALLS_MAX, make_connector
 from dnslb.net.kubernetes.threads import CancellableCall
 from tests.doubles.kubernetes_api.calls_and_faults import Fault
 from tests.doubles.kubernetes_api.config_files import NAME, NAMESPACE, USER, ClientFiles
-from tests.doubles.kubernetes_api.serving import ApiServerHarness, serving, wait_until_idle
+from tests.doubles.kubernetes_api.serving import ApiServerHarness, running_api, wait_until_idle
 from tests.election.kubernetes.real_client import real_client
 from tests.net.certificates import Authority
 from tests.system.kubernetes.kube_namespace import Namespace, shipped_rules
@@ -57,7 +57,7 @@ def in_cluster(
 async def test_in_a_pod_its_service_account_is_used(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         client, _ = in_cluster(kube_api, monkeypatch)
         assert await client.load_config() == kube_api.client_files.url
         assert await client.read(ObjectKind.LEASE, NAME) is None
@@ -70,7 +70,7 @@ async def test_a_token_that_was_replaced_is_read_again_at_once(
     """The package alone would keep using the old token for a minute, which is longer than
     a lease.
     """
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         client, directory = in_cluster(kube_api, monkeypatch)
         lease = await client.create(ObjectKind.LEASE, NAME, {})
         kube_api.api.tokens = {"another": USER}
@@ -80,7 +80,7 @@ async def test_a_token_that_was_replaced_is_read_again_at_once(
 
 
 async def test_a_token_file_that_a_kubeconfig_names_is_read_again(tmp_path: Path) -> None:
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         client = kube_api.client()
         await client.read(ObjectKind.LEASE, NAME)
         kube_api.client_files.rotate_token("a", "another")
@@ -89,7 +89,7 @@ async def test_a_token_file_that_a_kubeconfig_names_is_read_again(tmp_path: Path
 
 
 async def test_rejected_token_fails_after_one_reload_and_retry(tmp_path: Path) -> None:
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         client = kube_api.client()
         await client.load_config()
         kube_api.api.tokens.clear()
@@ -101,7 +101,7 @@ async def test_rejected_token_fails_after_one_reload_and_retry(tmp_path: Path) -
 
 
 async def test_client_certificate_authenticates_requests(tmp_path: Path) -> None:
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         files = kube_api.client_files.authority.issue("dns", common_name="robot")
         assert files.cert is not None
         assert files.key is not None
@@ -117,7 +117,7 @@ async def test_client_certificate_authenticates_requests(tmp_path: Path) -> None
 
 
 async def test_token_from_a_credential_plugin_authenticates_requests(tmp_path: Path) -> None:
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         kube_api.api.allow("of-the-plug-in", "robot")
         credential = {
             "apiVersion": "client.authentication.k8s.io/v1",
@@ -148,7 +148,7 @@ async def test_a_ca_without_key_identifiers_is_trusted_on_each_python(
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(files.cert, files.key)
     monkeypatch.setattr(ClientFiles, "tls", lambda place: context)
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         kube_api.api.allow("t", USER)
         server = f"https://localhost:{kube_api.client_files.port}"
         client = kube_api.client(
@@ -162,7 +162,7 @@ async def test_proxy_environment_variables_are_honored(
 ) -> None:
     monkeypatch.setenv("HTTPS_PROXY", "http://127.0.0.1:1")
     monkeypatch.setenv("NO_PROXY", "192.0.2.0/24,fd00::/8")
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         assert await kube_api.client().read(ObjectKind.LEASE, NAME) is None
         remote_kubeconfig = kube_api.client_files.kubeconfig(
             "a", {"token": "t"}, server="https://k8s.example.org"
@@ -193,7 +193,7 @@ async def test_invalid_kubeconfig_error_names_the_file_without_its_contents(
 ) -> None:
     path = tmp_path / "broken.kubeconfig"
     path.write_text(text)
-    client = KubernetesClient(NAMESPACE, connector(path))
+    client = KubernetesClient(NAMESPACE, make_connector(path))
     with pytest.raises(ConfigError, match=f"The kubeconfig {path} cannot be used: ") as exc_info:
         await client.load_config()
     assert SECRET not in str(exc_info.value)
@@ -205,7 +205,7 @@ async def test_invalid_kubeconfig_error_names_the_file_without_its_contents(
 
 async def test_error_outside_a_pod_asks_for_a_kubeconfig(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
-    client = KubernetesClient(NAMESPACE, connector(None))
+    client = KubernetesClient(NAMESPACE, make_connector(None))
     with pytest.raises(ConfigError, match="Outside a pod, set --k8s-kubeconfig"):
         await client.load_config()
 
@@ -214,7 +214,7 @@ async def test_error_outside_a_pod_asks_for_a_kubeconfig(monkeypatch: pytest.Mon
 
 
 async def test_slow_call_is_cancelled_with_the_cancel_scope_of_its_caller(tmp_path: Path) -> None:
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         client = kube_api.client()
         lease = await client.create(ObjectKind.LEASE, NAME, {})
         kube_api.api.faults.append(Fault(verb="update", delay_s=0.5, takes_effect=True))
@@ -229,7 +229,7 @@ async def test_slow_call_is_cancelled_with_the_cancel_scope_of_its_caller(tmp_pa
 
 async def test_threads_of_abandoned_calls_exit_at_the_deadline(tmp_path: Path) -> None:
     """Many more calls than there is room for: each ends in time, and so do the threads."""
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         client = kube_api.client()
         await client.load_config()
         kube_api.api.faults.append(Fault(times=1000, delay_s=30))
@@ -249,7 +249,7 @@ async def test_threads_of_abandoned_calls_exit_at_the_deadline(tmp_path: Path) -
 
 async def test_slowly_trickling_response_is_aborted_at_the_deadline(tmp_path: Path) -> None:
     """Each byte comes before the socket gives up; the whole has a deadline, too."""
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         client = kube_api.client()
         lease = await client.create(ObjectKind.LEASE, NAME, {})
         kube_api.api.faults.append(Fault(drip_s=0.05))
@@ -261,7 +261,7 @@ async def test_slowly_trickling_response_is_aborted_at_the_deadline(tmp_path: Pa
 
 @pytest.mark.parametrize("is_abandoned", [False, True])
 async def test_abandoned_or_expired_request_is_not_sent(tmp_path: Path, is_abandoned: bool) -> None:
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         connection = await trio.to_thread.run_sync(
             connect, kube_api.client_files.token_kubeconfig("a")
         )

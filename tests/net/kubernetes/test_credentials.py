@@ -15,9 +15,9 @@ from dnslb.election.kubernetes.client import KubernetesClient
 from dnslb.errors import ConfigError, KubernetesRefusal
 from dnslb.net.kubernetes import credential_plugin
 from dnslb.net.kubernetes.credentials_advice import captured_root_log
-from dnslb.net.kubernetes.session import connector
+from dnslb.net.kubernetes.session import make_connector
 from tests.doubles.kubernetes_api.config_files import NAME, NAMESPACE
-from tests.doubles.kubernetes_api.serving import ApiServerHarness, serving
+from tests.doubles.kubernetes_api.serving import ApiServerHarness, running_api
 from tests.patience import poll_attempts
 
 SECRET = "c2VjcmV0-very-secret"
@@ -25,12 +25,12 @@ API = "client.authentication.k8s.io/v1"
 MANUAL_RUN_ADVICE = "Run it manually"
 
 
-def plug_in(command: str, *args: str) -> dict[str, object]:
+def exec_plugin_user(command: str, *args: str) -> dict[str, object]:
     env = [{"name": "KEY", "value": SECRET}]
     return {"exec": {"apiVersion": API, "command": command, "args": [*args], "env": env}}
 
 
-def gcp(**config: str) -> dict[str, object]:
+def gcp_user(**config: str) -> dict[str, object]:
     return {"auth-provider": {"name": "gcp", "config": config}}
 
 
@@ -43,25 +43,25 @@ def write_credential(path: Path, **status: str) -> None:
     ("user", "expected_error"),
     [
         (
-            plug_in("/nope/aws", SECRET),
+            exec_plugin_user("/nope/aws", SECRET),
             "Its credential plugin /nope/aws failed: it could not be started",
         ),
-        (plug_in(f"/nope/aws --key {SECRET}"), "Its credential plugin /nope/aws failed"),
+        (exec_plugin_user(f"/nope/aws --key {SECRET}"), "Its credential plugin /nope/aws failed"),
         (
-            plug_in("/bin/sh", "-c", f"echo {SECRET} >&2; exit 7"),
+            exec_plugin_user("/bin/sh", "-c", f"echo {SECRET} >&2; exit 7"),
             "Its credential plugin /bin/sh failed: it exited with 7.",
         ),
         (
-            plug_in("/bin/echo", SECRET),
+            exec_plugin_user("/bin/echo", SECRET),
             "Its credential plugin /bin/echo failed: its output is invalid",
         ),
-        (plug_in("/bin/cat", "{empty}"), "Its credential plugin /bin/cat failed. Run"),
+        (exec_plugin_user("/bin/cat", "{empty}"), "Its credential plugin /bin/cat failed. Run"),
         (
-            plug_in("/bin/cat", "{half}"),
+            exec_plugin_user("/bin/cat", "{half}"),
             "Its credential plugin /bin/cat failed: its output is invalid",
         ),
         (
-            gcp(**{"cmd-path": "/bin/sh", "cmd-args": f"/nope/{SECRET}"}),
+            gcp_user(**{"cmd-path": "/bin/sh", "cmd-args": f"/nope/{SECRET}"}),
             "Its credential plugin /bin/sh failed: it exited with ",
         ),
         ({"auth-provider": {"name": "azure", "config": {"x": SECRET}}}, "Its auth-provider azure"),
@@ -77,9 +77,9 @@ async def test_missing_credentials_fail_at_startup_without_sending_a_request(
     write_credential(tmp_path / "half.json", clientCertificateData=SECRET)
     for name in ("empty", "half"):
         user = json.loads(json.dumps(user).replace(f"{{{name}}}", str(tmp_path / f"{name}.json")))
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         path = kube_api.client_files.kubeconfig("bad", user)
-        client = KubernetesClient(NAMESPACE, connector(path))
+        client = KubernetesClient(NAMESPACE, make_connector(path))
         with pytest.raises(ConfigError) as exc_info:
             await client.load_config()
         sentence = str(exc_info.value)
@@ -96,7 +96,7 @@ async def test_missing_credentials_fail_at_startup_without_sending_a_request(
 
 @pytest.mark.parametrize("user", [{"username": "u", "password": "p"}, {"token": "t"}])
 async def test_kubeconfig_with_credentials_loads(tmp_path: Path, user: dict[str, object]) -> None:
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         client = kube_api.client(kube_api.client_files.kubeconfig("good", user))
         assert await client.load_config() == kube_api.client_files.url
 
@@ -104,14 +104,14 @@ async def test_kubeconfig_with_credentials_loads(tmp_path: Path, user: dict[str,
 async def test_hung_plugin_is_killed_with_its_children_and_blamed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(credential_plugin, "PLUGIN_S_MAX", 0.5)
+    monkeypatch.setattr(credential_plugin, "PLUGIN_TIMEOUT_S", 0.5)
     # The child holds the write end of this pipe, so the pipe reaches its end when the child does.
     os.mkfifo(pipe := tmp_path / "pipe")
     with os.fdopen(os.open(pipe, os.O_RDONLY | os.O_NONBLOCK), "rb", buffering=0) as reader:
-        user = plug_in("/bin/sh", "-c", f"sleep 60 >{pipe} & wait", SECRET)
-        async with serving(tmp_path) as kube_api:
+        user = exec_plugin_user("/bin/sh", "-c", f"sleep 60 >{pipe} & wait", SECRET)
+        async with running_api(tmp_path) as kube_api:
             client = KubernetesClient(
-                NAMESPACE, connector(kube_api.client_files.kubeconfig("hung", user))
+                NAMESPACE, make_connector(kube_api.client_files.kubeconfig("hung", user))
             )
             with pytest.raises(ConfigError, match="/bin/sh failed: it did not finish within") as e:
                 await client.load_config()
@@ -120,7 +120,7 @@ async def test_hung_plugin_is_killed_with_its_children_and_blamed(
 
 
 async def test_plain_http_server_needs_no_credentials(tmp_path: Path) -> None:
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         server = "http://127.0.0.1:8001"
         client = kube_api.client(kube_api.client_files.kubeconfig("proxy", {}, server=server))
         assert await client.load_config() == server
@@ -129,11 +129,11 @@ async def test_plain_http_server_needs_no_credentials(tmp_path: Path) -> None:
 async def test_client_certificate_is_used_with_a_warning_if_the_plugin_fails(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         files = kube_api.client_files.authority.issue("dns", common_name="robot")
         by_path = {"client-certificate": str(files.cert), "client-key": str(files.key)}
         client = kube_api.client(
-            kube_api.client_files.kubeconfig("both", plug_in("/nope/aws") | by_path)
+            kube_api.client_files.kubeconfig("both", exec_plugin_user("/nope/aws") | by_path)
         )
         assert await client.read(ObjectKind.LEASE, NAME) is None
         (record,) = caplog.records
@@ -152,7 +152,7 @@ async def client_with_expired_token(
         credential_file, token="first", expirationTimestamp=expiry.strftime("%Y-%m-%dT%H:%M:%SZ")
     )
     script = f"cat {credential_file} || {{ echo {SECRET} >&2; exit 3; }}"
-    user = plug_in("/bin/sh", "-c", script)
+    user = exec_plugin_user("/bin/sh", "-c", script)
     client = kube_api.client(kube_api.client_files.kubeconfig("expiring", user))
     assert await client.read(ObjectKind.LEASE, NAME) is None
     return client, credential_file
@@ -161,7 +161,7 @@ async def client_with_expired_token(
 async def test_plugin_failure_during_refresh_is_reported_without_secrets(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         client, credential_file = await client_with_expired_token(kube_api, tmp_path)
         original_text = credential_file.read_text()
         credential_file.unlink()
@@ -185,12 +185,12 @@ async def test_plugin_failure_during_refresh_is_reported_without_secrets(
 
 async def test_auth_provider_refresh_exception_becomes_a_readable_error(tmp_path: Path) -> None:
     """With `auth-provider`, the package raises errors instead of logging them."""
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         kube_api.api.allow("first", "robot")
         token_file = tmp_path / "token.json"
         expired_token = {"access_token": "first", "token_expiry": "2001-01-01T00:00:00Z"}
         token_file.write_text(json.dumps({"credential": expired_token}))
-        user = gcp(**{"cmd-path": "/bin/cat", "cmd-args": str(token_file)})
+        user = gcp_user(**{"cmd-path": "/bin/cat", "cmd-args": str(token_file)})
         client = kube_api.client(kube_api.client_files.kubeconfig("gcp", user))
         assert await client.read(ObjectKind.LEASE, NAME) is None
         token_file.unlink()
@@ -214,7 +214,7 @@ def test_log_capture_takes_only_root_logger_messages_within_its_scope(
 
 
 async def test_token_with_a_line_break_is_refused_without_being_quoted(tmp_path: Path) -> None:
-    async with serving(tmp_path) as kube_api:
+    async with running_api(tmp_path) as kube_api:
         client = kube_api.client(
             kube_api.client_files.kubeconfig("two-lines", {"token": f"{SECRET}\nmore"})
         )

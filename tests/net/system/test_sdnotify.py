@@ -45,16 +45,16 @@ def test_sends_ready_watchdog_and_stopping(supervisor: socket.socket) -> None:
     notifier = SystemdNotifier.from_environment({"NOTIFY_SOCKET": supervisor.getsockname()})
     assert notifier.ready("serving\ntwo zones")
     assert supervisor.recv(100) == b"READY=1\nSTATUS=serving two zones"
-    assert notifier.watchdog()
+    assert notifier.ping_watchdog()
     assert supervisor.recv(100) == b"WATCHDOG=1"
-    assert notifier.stopping()
+    assert notifier.notify_stopping()
     assert supervisor.recv(100) == b"STOPPING=1"
 
 
 def test_reloading_includes_monotonic_timestamp(supervisor: socket.socket) -> None:
     notifier = SystemdNotifier(supervisor.getsockname())
     start_usec = time.monotonic_ns() // 1000
-    assert notifier.reloading()
+    assert notifier.notify_reloading()
     head, usec = supervisor.recv(100).split(b"\nMONOTONIC_USEC=")
     assert head == b"RELOADING=1"
     assert start_usec <= int(usec) <= time.monotonic_ns() // 1000

@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 import trio
 
-from dnslb.net.system.subprocesses import run_command, without_secrets
+from dnslb.net.system.subprocesses import run_command, safe_environment
 
 
 async def test_command_gets_stdin_but_no_secrets_and_returns_output_tail() -> None:
     script = "read line; echo first; echo $line $TOKEN >&2; exit 3"
-    environment = without_secrets({"PATH": "/usr/bin:/bin", "TOKEN": "s3cret"})
+    environment = safe_environment({"PATH": "/usr/bin:/bin", "TOKEN": "s3cret"})
     result = await run_command(
         ["sh", "-c", script], 60.0, environment=environment, stdin=b"given\n"
     )

@@ -22,14 +22,16 @@ from dnslb.providers.common import marker
 from tests.doubles.autodns.server import CONTEXT, USER, AutoDns
 from tests.doubles.autodns.zones import record
 
-JUMP_AFTER_S = 0.01
+AUTOJUMP_THRESHOLD_S = 0.01
 ZONE, WWW, API = "example.org", "www.example.org", "api.example.org"
 TOKEN = FencingToken("tests", 1, 1, "nonce")
 
 
 def run_on_mock_clock(test: Any, *, clock: trio.abc.Clock | None = None, **options: Any) -> object:
     """Call `trio.run` with a mock clock; for use as ``pytest.mark.trio(run=...)``."""
-    return trio.run(test, clock=clock or MockClock(autojump_threshold=JUMP_AFTER_S), **options)
+    return trio.run(
+        test, clock=clock or MockClock(autojump_threshold=AUTOJUMP_THRESHOLD_S), **options
+    )
 
 
 def marker_record(token: FencingToken) -> dict[str, Any]:

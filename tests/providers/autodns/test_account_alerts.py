@@ -10,7 +10,11 @@ import trio
 from dnslb.errors import ProviderRefusal
 from dnslb.model.views.status import NO_FACTS, AlertFacts, Severity
 from dnslb.net.clock import FakeClock
-from dnslb.providers.autodns.account_alerts import CHECK_INTERVAL_S, CHECK_RETRY_S, FIRST_CHECK_S
+from dnslb.providers.autodns.account_alerts import (
+    CHECK_INTERVAL_S,
+    CHECK_RETRY_S,
+    FIRST_CHECK_DELAY_S,
+)
 from tests.doubles.autodns.server import PASSWORD
 from tests.providers.autodns.harness import WWW, ZONE, AutoDnsHarness
 
@@ -65,11 +69,11 @@ async def test_password_expiry_is_checked_daily_after_an_initial_delay(
     autodns: AutoDnsHarness, alerts: FakeAlerts
 ) -> None:
     set_password_expiry(autodns, 31.5)
-    await trio.sleep(FIRST_CHECK_S - 1)
+    await trio.sleep(FIRST_CHECK_DELAY_S - 1)
     assert login_times(autodns) == []
     await trio.sleep(5)
     assert alerts.by_kind == {}
-    await trio.sleep(3 * (CHECK_INTERVAL_S + FIRST_CHECK_S + 5))
+    await trio.sleep(3 * (CHECK_INTERVAL_S + FIRST_CHECK_DELAY_S + 5))
     assert len(login_times(autodns)) == 4
     severity, sentence, next_step = alerts.by_kind["password-expiry"]
     assert (severity, sentence.partition(";")[0]) == (
@@ -86,12 +90,12 @@ async def test_password_expiry_is_rechecked_after_reload(
     autodns: AutoDnsHarness, alerts: FakeAlerts
 ) -> None:
     set_password_expiry(autodns, 3)
-    await trio.sleep(FIRST_CHECK_S + 5)
+    await trio.sleep(FIRST_CHECK_DELAY_S + 5)
     assert alerts.by_kind["password-expiry"][0] == "critical"
     autodns.api.password = "another"
     set_password_expiry(autodns, 365)
     autodns.provider.reload(lambda: "another")
-    await trio.sleep(FIRST_CHECK_S + 5)
+    await trio.sleep(FIRST_CHECK_DELAY_S + 5)
     assert alerts.by_kind == {}
 
 
@@ -99,17 +103,17 @@ async def test_failed_password_check_leaves_alerts_unchanged(
     autodns: AutoDnsHarness, alerts: FakeAlerts, caplog: pytest.LogCaptureFixture
 ) -> None:
     set_password_expiry(autodns, 20)
-    await trio.sleep(FIRST_CHECK_S + 5)
+    await trio.sleep(FIRST_CHECK_DELAY_S + 5)
     alerts_before = dict(alerts.by_kind)
     assert alerts_before
     autodns.api.fail_next(status=502)
-    await trio.sleep(CHECK_INTERVAL_S + FIRST_CHECK_S + 5)
+    await trio.sleep(CHECK_INTERVAL_S + FIRST_CHECK_DELAY_S + 5)
     assert "could not check" in caplog.text
     assert alerts.by_kind == alerts_before
-    await trio.sleep(CHECK_RETRY_S + FIRST_CHECK_S)
+    await trio.sleep(CHECK_RETRY_S + FIRST_CHECK_DELAY_S)
     assert len(login_times(autodns)) == 3
     autodns.api.login_status = 401
-    await trio.sleep(CHECK_INTERVAL_S + FIRST_CHECK_S + 5)
+    await trio.sleep(CHECK_INTERVAL_S + FIRST_CHECK_DELAY_S + 5)
     assert len(login_times(autodns)) == 4
     assert alerts.by_kind["password-expiry"][0] == "warning"
     await trio.sleep(CHECK_RETRY_S * 2)

@@ -119,7 +119,7 @@ class MultiZoneHarness:
 
 
 @pytest.fixture
-async def hoster(autodns: AutoDnsHarness, nursery: trio.Nursery) -> MultiZoneHarness:
+async def multi_zone(autodns: AutoDnsHarness, nursery: trio.Nursery) -> MultiZoneHarness:
     """Five zones that were read under this lease."""
     harness = MultiZoneHarness(autodns, 5)
     await harness.read()
@@ -129,25 +129,27 @@ async def hoster(autodns: AutoDnsHarness, nursery: trio.Nursery) -> MultiZoneHar
 
 
 async def test_zones_that_were_read_are_changed_in_one_call_and_read_back(
-    hoster: MultiZoneHarness,
+    multi_zone: MultiZoneHarness,
 ) -> None:
-    results = await hoster.write()
-    assert hoster.calls == ["GET", "5"]
-    for zone in hoster.zones:
+    results = await multi_zone.write()
+    assert multi_zone.calls == ["GET", "5"]
+    for zone in multi_zone.zones:
         receipt = results[zone]
         assert isinstance(receipt, WriteReceipt)
         assert receipt.rrsets == (address_rrset(f"www.{zone}", UP_IP),)
-        assert hoster.values(zone) == {UP_IP}
-    await hoster.wait_confirmed()
-    read_paths = [request.path for request in hoster.api.requests[2:]]
-    assert sorted(read_paths) == [f"/zone/{zone}/a.ns14.net" for zone in hoster.zones]
-    assert not hoster.listener.changed_zones
-    assert hoster.api.throttled_count == 0
+        assert multi_zone.values(zone) == {UP_IP}
+    await multi_zone.wait_confirmed()
+    read_paths = [request.path for request in multi_zone.api.requests[2:]]
+    assert sorted(read_paths) == [f"/zone/{zone}/a.ns14.net" for zone in multi_zone.zones]
+    assert not multi_zone.listener.changed_zones
+    assert multi_zone.api.throttled_count == 0
 
 
-async def test_bulk_request_lists_only_record_changes_per_zone(hoster: MultiZoneHarness) -> None:
-    await hoster.write()
-    (patch,) = [request for request in hoster.api.requests if request.method == "PATCH"]
+async def test_bulk_request_lists_only_record_changes_per_zone(
+    multi_zone: MultiZoneHarness,
+) -> None:
+    await multi_zone.write()
+    (patch,) = [request for request in multi_zone.api.requests if request.method == "PATCH"]
     assert set(patch.body) == {"objects"}
     assert sorted(patch.body["objects"], key=lambda entry: entry["origin"]) == [
         {
@@ -156,13 +158,13 @@ async def test_bulk_request_lists_only_record_changes_per_zone(hoster: MultiZone
             "resourceRecordsAdd": [],
             "resourceRecordsRem": [record("www", "A", DOWN_IP, ttl=60)],
         }
-        for zone in hoster.zones
+        for zone in multi_zone.zones
     ]
 
 
-async def test_single_zone_is_written_without_bulk_call(hoster: MultiZoneHarness) -> None:
-    await hoster.write(hoster.zones[0])
-    assert hoster.calls == ["GET", "PATCH", "GET"]
+async def test_single_zone_is_written_without_bulk_call(multi_zone: MultiZoneHarness) -> None:
+    await multi_zone.write(multi_zone.zones[0])
+    assert multi_zone.calls == ["GET", "PATCH", "GET"]
 
 
 async def test_without_watch_zones_are_written_one_by_one(autodns: AutoDnsHarness) -> None:
@@ -173,17 +175,19 @@ async def test_without_watch_zones_are_written_one_by_one(autodns: AutoDnsHarnes
 
 
 @pytest.mark.parametrize("nested", [False, True])
-async def test_bulk_results_are_evaluated_per_zone(hoster: MultiZoneHarness, nested: bool) -> None:
-    hoster.api.zones.nests_results = nested
-    _, changed_zone, deleted_zone, *other_zones = hoster.zones
-    hoster.api.zones.records(changed_zone).remove(record("www", "A", DOWN_IP, ttl=60))
-    del hoster.api.zones.by_key[deleted_zone, "a.ns14.net"]
-    results = await hoster.write()
+async def test_bulk_results_are_evaluated_per_zone(
+    multi_zone: MultiZoneHarness, nested: bool
+) -> None:
+    multi_zone.api.zones.nests_results = nested
+    _, changed_zone, deleted_zone, *other_zones = multi_zone.zones
+    multi_zone.api.zones.records(changed_zone).remove(record("www", "A", DOWN_IP, ttl=60))
+    del multi_zone.api.zones.by_key[deleted_zone, "a.ns14.net"]
+    results = await multi_zone.write()
     assert isinstance(results[changed_zone], ProviderConflict)
     assert isinstance(results[deleted_zone], ProviderRefusal)
     for zone in other_zones:
         assert isinstance(results[zone], WriteReceipt)
-        assert hoster.values(zone) == {UP_IP}
+        assert multi_zone.values(zone) == {UP_IP}
 
 
 @pytest.mark.parametrize(
@@ -198,20 +202,20 @@ async def test_bulk_results_are_evaluated_per_zone(hoster: MultiZoneHarness, nes
     ],
 )
 async def test_bulk_call_without_response_has_unknown_outcome_for_every_zone(
-    hoster: MultiZoneHarness, fault: dict[str, Any]
+    multi_zone: MultiZoneHarness, fault: dict[str, Any]
 ) -> None:
-    hoster.api.fail_next(method="PATCH", **fault)
-    results = await hoster.write()
+    multi_zone.api.fail_next(method="PATCH", **fault)
+    results = await multi_zone.write()
     assert {type(result) for result in results.values()} == {OutcomeUnknown}
     assert len(results) == 5
-    assert hoster.provider.unconfirmed_zone_count == 0
+    assert multi_zone.provider.unconfirmed_zone_count == 0
 
 
 async def test_rate_limited_bulk_call_is_a_temporary_error_for_every_zone(
-    hoster: MultiZoneHarness,
+    multi_zone: MultiZoneHarness,
 ) -> None:
-    hoster.api.fail_next(method="PATCH", status=429, headers={"Retry-After": "7"})
-    results = await hoster.write()
+    multi_zone.api.fail_next(method="PATCH", status=429, headers={"Retry-After": "7"})
+    results = await multi_zone.write()
     for result in results.values():
         assert isinstance(result, ProviderTemporary)
         assert result.retry_after_s == 7.0
@@ -219,141 +223,148 @@ async def test_rate_limited_bulk_call_is_a_temporary_error_for_every_zone(
 
 @pytest.mark.parametrize("status", [400, 403, 404, 405])
 async def test_rejected_bulk_call_falls_back_to_per_zone_writes(
-    hoster: MultiZoneHarness, status: int
+    multi_zone: MultiZoneHarness, status: int
 ) -> None:
     error_body = b'{"stid":"1","status":{"code":"E0202001","type":"ERROR","text":"nein"}}'
-    hoster.api.fail_next(method="PATCH", status=status, body=error_body)
-    results = await hoster.write()
+    multi_zone.api.fail_next(method="PATCH", status=status, body=error_body)
+    results = await multi_zone.write()
     assert {type(result) for result in results.values()} == {OutcomeUnknown}
-    hoster.api.requests.clear()
-    results = await hoster.write()
+    multi_zone.api.requests.clear()
+    results = await multi_zone.write()
     assert {type(result) for result in results.values()} == {WriteReceipt}
-    assert "/bulk/zone" not in {request.path for request in hoster.api.requests}
+    assert "/bulk/zone" not in {request.path for request in multi_zone.api.requests}
 
 
 async def test_rejected_bulk_call_raises_warning_until_reload(
-    hoster: MultiZoneHarness, nursery: trio.Nursery
+    multi_zone: MultiZoneHarness, nursery: trio.Nursery
 ) -> None:
     recorder = AlertRecorder()
-    nursery.start_soon(hoster.provider.run, recorder)
-    hoster.api.fail_next(method="PATCH", status=405, body=b'{"status":{"type":"ERROR"}}')
-    await hoster.write()
+    nursery.start_soon(multi_zone.provider.run, recorder)
+    multi_zone.api.fail_next(method="PATCH", status=405, body=b'{"status":{"type":"ERROR"}}')
+    await multi_zone.write()
     await trio.testing.wait_all_tasks_blocked()
     severity, sentence = recorder.alerts["bulk-refused", "autodns"]
     assert (severity, "HTTP 405" in sentence) == ("warning", True)
-    hoster.provider.reload()
+    multi_zone.provider.reload()
     await trio.testing.wait_all_tasks_blocked()
     assert not recorder.alerts
-    hoster.api.requests.clear()
-    await hoster.write()
-    assert "5" in hoster.calls
+    multi_zone.api.requests.clear()
+    await multi_zone.write()
+    assert "5" in multi_zone.calls
 
 
-async def test_domainsafe_zone_is_excluded_from_bulk_call(hoster: MultiZoneHarness) -> None:
-    protected_zone = hoster.zones[0]
-    hoster.api.zones.by_key[protected_zone, "a.ns14.net"]["domainsafe"] = True
-    await hoster.read()
-    await hoster.write()
-    bulk_requests = [request for request in hoster.api.requests if request.path == "/bulk/zone"]
-    assert sorted(entry["origin"] for entry in bulk_requests[0].body["objects"]) == hoster.zones[1:]
+async def test_domainsafe_zone_is_excluded_from_bulk_call(multi_zone: MultiZoneHarness) -> None:
+    protected_zone = multi_zone.zones[0]
+    multi_zone.api.zones.by_key[protected_zone, "a.ns14.net"]["domainsafe"] = True
+    await multi_zone.read()
+    await multi_zone.write()
+    bulk_requests = [request for request in multi_zone.api.requests if request.path == "/bulk/zone"]
+    assert (
+        sorted(entry["origin"] for entry in bulk_requests[0].body["objects"])
+        == multi_zone.zones[1:]
+    )
 
 
 async def test_zone_last_read_under_another_lease_is_reread_before_write(
-    hoster: MultiZoneHarness,
+    multi_zone: MultiZoneHarness,
 ) -> None:
-    for zone in hoster.zones:
-        hoster.api.zones.records(zone)[-1] = marker_record(NEWER_TOKEN)
-    results = await hoster.write(token=NEWER_TOKEN)
+    for zone in multi_zone.zones:
+        multi_zone.api.zones.records(zone)[-1] = marker_record(NEWER_TOKEN)
+    results = await multi_zone.write(token=NEWER_TOKEN)
     assert {type(result) for result in results.values()} == {WriteReceipt}
-    assert hoster.calls == ["GET"] * 5 + ["5"]
+    assert multi_zone.calls == ["GET"] * 5 + ["5"]
 
 
-async def test_markers_taken_by_newer_writer_abort_the_batch(hoster: MultiZoneHarness) -> None:
-    for zone in hoster.zones:
-        hoster.api.zones.records(zone)[-1] = marker_record(NEWER_TOKEN)
-    results = await hoster.write()
+async def test_markers_taken_by_newer_writer_abort_the_batch(multi_zone: MultiZoneHarness) -> None:
+    for zone in multi_zone.zones:
+        multi_zone.api.zones.records(zone)[-1] = marker_record(NEWER_TOKEN)
+    results = await multi_zone.write()
     assert {type(result) for result in results.values()} == {FenceLost}
-    assert "PATCH" not in hoster.api.methods
+    assert "PATCH" not in multi_zone.api.methods
 
 
 async def test_a_zone_that_was_written_is_read_before_it_is_written_again(
-    hoster: MultiZoneHarness,
+    multi_zone: MultiZoneHarness,
 ) -> None:
-    await hoster.write()
-    hoster.api.requests.clear()
-    for zone in hoster.zones[:2]:
-        assert hoster.provider.unconfirmed_zone_count
+    await multi_zone.write()
+    multi_zone.api.requests.clear()
+    for zone in multi_zone.zones[:2]:
+        assert multi_zone.provider.unconfirmed_zone_count
         with pytest.raises(ProviderConflict):
-            await hoster.provider.prepare(hoster.plan(zone, UP_IP), TOKEN)
-    assert set(hoster.calls) == {"GET"}
+            await multi_zone.provider.prepare(multi_zone.plan(zone, UP_IP), TOKEN)
+    assert set(multi_zone.calls) == {"GET"}
 
 
 async def test_zone_that_differs_on_read_back_is_reported_as_changed(
-    hoster: MultiZoneHarness,
+    multi_zone: MultiZoneHarness,
 ) -> None:
-    drifted_zone = hoster.zones[3]
+    drifted_zone = multi_zone.zones[3]
 
     def add_foreign_record(request: RecordedRequest) -> None:
         if request.method == "PATCH":
-            hoster.api.zones.records(drifted_zone).append(record("www", "A", "192.0.2.66", ttl=60))
+            multi_zone.api.zones.records(drifted_zone).append(
+                record("www", "A", "192.0.2.66", ttl=60)
+            )
 
-    hoster.api.after_request = add_foreign_record
-    await hoster.write()
-    await hoster.wait_confirmed()
-    assert hoster.listener.changed_zones == [drifted_zone]
+    multi_zone.api.after_request = add_foreign_record
+    await multi_zone.write()
+    await multi_zone.wait_confirmed()
+    assert multi_zone.listener.changed_zones == [drifted_zone]
 
 
 async def test_own_write_during_read_back_is_not_reported_as_drift(
-    hoster: MultiZoneHarness,
+    multi_zone: MultiZoneHarness,
 ) -> None:
-    await hoster.write()
+    await multi_zone.write()
 
     async def write_again(zone: str) -> None:
-        plan = hoster.plan(zone, DOWN_IP, before=(UP_IP,))
-        prepared_write = await hoster.provider.prepare(plan, TOKEN)
+        plan = multi_zone.plan(zone, DOWN_IP, before=(UP_IP,))
+        prepared_write = await multi_zone.provider.prepare(plan, TOKEN)
         await prepared_write.send()
         await prepared_write.aclose()
 
     async with trio.open_nursery() as nursery:
-        for zone in hoster.zones:
+        for zone in multi_zone.zones:
             nursery.start_soon(write_again, zone)
-    await hoster.wait_confirmed()
-    assert not hoster.listener.changed_zones
+    await multi_zone.wait_confirmed()
+    assert not multi_zone.listener.changed_zones
 
 
-async def test_read_back_stops_when_zones_are_no_longer_watched(hoster: MultiZoneHarness) -> None:
-    await hoster.write()
-    hoster.listener.names = ()
-    await hoster.wait_confirmed()
-    assert len(hoster.calls) <= 3
+async def test_read_back_stops_when_zones_are_no_longer_watched(
+    multi_zone: MultiZoneHarness,
+) -> None:
+    await multi_zone.write()
+    multi_zone.listener.names = ()
+    await multi_zone.wait_confirmed()
+    assert len(multi_zone.calls) <= 3
 
 
 async def test_zone_prepared_but_not_sent_is_excluded_from_bulk_call(
-    hoster: MultiZoneHarness,
+    multi_zone: MultiZoneHarness,
 ) -> None:
-    unsent_zone, *other_zones = hoster.zones
+    unsent_zone, *other_zones = multi_zone.zones
     results: dict[str, WriteReceipt] = {}
 
     async def write_one(zone: str) -> None:
-        prepared_write = await hoster.provider.prepare(hoster.plan(zone, UP_IP), TOKEN)
+        prepared_write = await multi_zone.provider.prepare(multi_zone.plan(zone, UP_IP), TOKEN)
         if zone != unsent_zone:
             results[zone] = await prepared_write.send()
         await prepared_write.aclose()
 
     async with trio.open_nursery() as nursery:
-        for zone in hoster.zones:
+        for zone in multi_zone.zones:
             nursery.start_soon(write_one, zone)
     assert sorted(results) == other_zones
-    assert hoster.values(unsent_zone) == {DOWN_IP, UP_IP}
-    assert hoster.calls[:2] == ["GET", "4"]
+    assert multi_zone.values(unsent_zone) == {DOWN_IP, UP_IP}
+    assert multi_zone.calls[:2] == ["GET", "4"]
 
 
-async def test_lease_loss_cancels_the_bulk_call_for_all_zones(hoster: MultiZoneHarness) -> None:
-    hoster.api.fail_next(method="PATCH", delay_s=5.0, takes_effect=True)
+async def test_lease_loss_cancels_the_bulk_call_for_all_zones(multi_zone: MultiZoneHarness) -> None:
+    multi_zone.api.fail_next(method="PATCH", delay_s=5.0, takes_effect=True)
     results: dict[str, str] = {}
 
     async def write_one(zone: str, scope: trio.CancelScope) -> None:
-        prepared_write = await hoster.provider.prepare(hoster.plan(zone, UP_IP), TOKEN)
+        prepared_write = await multi_zone.provider.prepare(multi_zone.plan(zone, UP_IP), TOKEN)
         with scope:
             try:
                 await prepared_write.send()
@@ -363,30 +374,32 @@ async def test_lease_loss_cancels_the_bulk_call_for_all_zones(hoster: MultiZoneH
         await prepared_write.aclose()
 
     async with trio.open_nursery() as nursery:
-        scopes = [trio.CancelScope() for _ in hoster.zones]
-        for zone, scope in zip(hoster.zones, scopes, strict=True):
+        scopes = [trio.CancelScope() for _ in multi_zone.zones]
+        for zone, scope in zip(multi_zone.zones, scopes, strict=True):
             nursery.start_soon(write_one, zone, scope)
-        while "PATCH" not in hoster.api.methods:  # noqa: ASYNC110 - the double has no event
+        while "PATCH" not in multi_zone.api.methods:  # noqa: ASYNC110 - the double has no event
             await trio.sleep(0.1)
         for scope in scopes:
             scope.cancel()
     assert len(results) == 5
-    assert hoster.provider.unconfirmed_zone_count == 0
+    assert multi_zone.provider.unconfirmed_zone_count == 0
 
 
-async def test_bulk_call_is_sent_as_soon_as_all_zones_are_ready(hoster: MultiZoneHarness) -> None:
+async def test_bulk_call_is_sent_as_soon_as_all_zones_are_ready(
+    multi_zone: MultiZoneHarness,
+) -> None:
     ready_times: list[float] = []
 
     async def write_one(zone: str) -> None:
-        prepared_write = await hoster.provider.prepare(hoster.plan(zone, UP_IP), TOKEN)
+        prepared_write = await multi_zone.provider.prepare(multi_zone.plan(zone, UP_IP), TOKEN)
         ready_times.append(trio.current_time())
         await prepared_write.send()
         await prepared_write.aclose()
 
     async with trio.open_nursery() as nursery:
-        for zone in hoster.zones:
+        for zone in multi_zone.zones:
             nursery.start_soon(write_one, zone)
-    (patch,) = [request for request in hoster.api.requests if request.method == "PATCH"]
+    (patch,) = [request for request in multi_zone.api.requests if request.method == "PATCH"]
     assert {patch.received_at} == set(ready_times)
 
 
@@ -434,52 +447,56 @@ def markers(hoster: MultiZoneHarness, zone: str) -> list[str]:
     return [r["value"] for r in hoster.api.zones.records(zone) if r["name"] == "_dnslb"]
 
 
-async def test_markers_are_taken_in_one_call(hoster: MultiZoneHarness) -> None:
-    assert set((await take_markers(hoster, NEWER_TOKEN)).values()) == {None}
-    assert hoster.calls == ["GET"] * 5 + ["5"]
-    for zone in hoster.zones:
-        assert markers(hoster, zone) == [marker_record(NEWER_TOKEN)["value"]]
-        await hoster.provider.read(zone, frozenset({f"www.{zone}"}))
-    results = await hoster.write(token=NEWER_TOKEN)
+async def test_markers_are_taken_in_one_call(multi_zone: MultiZoneHarness) -> None:
+    assert set((await take_markers(multi_zone, NEWER_TOKEN)).values()) == {None}
+    assert multi_zone.calls == ["GET"] * 5 + ["5"]
+    for zone in multi_zone.zones:
+        assert markers(multi_zone, zone) == [marker_record(NEWER_TOKEN)["value"]]
+        await multi_zone.provider.read(zone, frozenset({f"www.{zone}"}))
+    results = await multi_zone.write(token=NEWER_TOKEN)
     assert {type(result) for result in results.values()} == {WriteReceipt}
 
 
-async def test_single_marker_is_taken_without_bulk_call(hoster: MultiZoneHarness) -> None:
-    hoster.zones = hoster.zones[:1]
-    assert set((await take_markers(hoster, NEWER_TOKEN)).values()) == {None}
-    assert hoster.calls == ["GET", "PATCH", "GET"]
+async def test_single_marker_is_taken_without_bulk_call(multi_zone: MultiZoneHarness) -> None:
+    multi_zone.zones = multi_zone.zones[:1]
+    assert set((await take_markers(multi_zone, NEWER_TOKEN)).values()) == {None}
+    assert multi_zone.calls == ["GET", "PATCH", "GET"]
 
 
-async def test_marker_already_owned_is_not_rewritten(hoster: MultiZoneHarness) -> None:
-    assert set((await take_markers(hoster, TOKEN)).values()) == {None}
-    assert set(hoster.calls) == {"GET"}
+async def test_marker_already_owned_is_not_rewritten(multi_zone: MultiZoneHarness) -> None:
+    assert set((await take_markers(multi_zone, TOKEN)).values()) == {None}
+    assert set(multi_zone.calls) == {"GET"}
 
 
-async def test_foreign_marker_blocks_only_its_own_zone(hoster: MultiZoneHarness) -> None:
+async def test_foreign_marker_blocks_only_its_own_zone(multi_zone: MultiZoneHarness) -> None:
     foreign_marker = marker_record(TOKEN._replace(owner_id="theirs"))
-    foreign_zone = hoster.zones[1]
-    hoster.api.zones.records(foreign_zone)[-1] = foreign_marker
-    results = await take_markers(hoster, NEWER_TOKEN)
+    foreign_zone = multi_zone.zones[1]
+    multi_zone.api.zones.records(foreign_zone)[-1] = foreign_marker
+    results = await take_markers(multi_zone, NEWER_TOKEN)
     assert isinstance(results.pop(foreign_zone), ProviderRefusal)
     assert set(results.values()) == {None}
-    assert markers(hoster, foreign_zone) == [foreign_marker["value"]]
+    assert markers(multi_zone, foreign_zone) == [foreign_marker["value"]]
 
 
-async def test_concurrent_first_marker_is_detected_on_next_read(hoster: MultiZoneHarness) -> None:
+async def test_concurrent_first_marker_is_detected_on_next_read(
+    multi_zone: MultiZoneHarness,
+) -> None:
     """If there was no marker, both write their own, and the following read reveals that."""
-    for zone in hoster.zones:
-        hoster.api.zones.records(zone).pop()
+    for zone in multi_zone.zones:
+        multi_zone.api.zones.records(zone).pop()
 
     def add_rival_marker(request: RecordedRequest) -> None:
         if request.method == "PATCH":
-            for zone in hoster.zones:
-                hoster.api.zones.records(zone).append(marker_record(NEWER_TOKEN._replace(term=3)))
+            for zone in multi_zone.zones:
+                multi_zone.api.zones.records(zone).append(
+                    marker_record(NEWER_TOKEN._replace(term=3))
+                )
 
-    hoster.api.after_request = add_rival_marker
-    assert set((await take_markers(hoster, NEWER_TOKEN)).values()) == {None}
-    for zone in hoster.zones:
+    multi_zone.api.after_request = add_rival_marker
+    assert set((await take_markers(multi_zone, NEWER_TOKEN)).values()) == {None}
+    for zone in multi_zone.zones:
         with pytest.raises(FenceLost):
-            await hoster.provider.read(zone, frozenset({f"www.{zone}"}))
+            await multi_zone.provider.read(zone, frozenset({f"www.{zone}"}))
 
 
 # ------------------------------------------------------------------------------- comparisons
@@ -496,72 +513,72 @@ async def scan_zones(hoster: MultiZoneHarness) -> dict[str, set[str]]:
     return values_by_zone
 
 
-async def test_comparison_uses_cached_zones_without_api_calls(hoster: MultiZoneHarness) -> None:
-    assert await scan_zones(hoster) == {zone: {DOWN_IP, UP_IP} for zone in hoster.zones}
-    assert not hoster.api.requests
+async def test_comparison_uses_cached_zones_without_api_calls(multi_zone: MultiZoneHarness) -> None:
+    assert await scan_zones(multi_zone) == {zone: {DOWN_IP, UP_IP} for zone in multi_zone.zones}
+    assert not multi_zone.api.requests
 
 
-async def test_read_that_raced_with_a_write_is_not_cached(hoster: MultiZoneHarness) -> None:
-    zone = hoster.zones[0]
+async def test_read_that_raced_with_a_write_is_not_cached(multi_zone: MultiZoneHarness) -> None:
+    zone = multi_zone.zones[0]
     stale_response = {
         "status": {"code": "S0205", "type": "SUCCESS"},
-        "data": [hoster.api.zones.by_key[zone, "a.ns14.net"]],
+        "data": [multi_zone.api.zones.by_key[zone, "a.ns14.net"]],
     }
-    hoster.api.fail_next(
+    multi_zone.api.fail_next(
         method="GET", status=200, body=json.dumps(stale_response).encode(), delay_s=10.0
     )
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(hoster.provider.read, zone, frozenset({f"www.{zone}"}))
+        nursery.start_soon(multi_zone.provider.read, zone, frozenset({f"www.{zone}"}))
         await trio.sleep(1)
-        await hoster.write(zone)
-    assert (await scan_zones(hoster))[zone] == {UP_IP}
+        await multi_zone.write(zone)
+    assert (await scan_zones(multi_zone))[zone] == {UP_IP}
 
 
-async def test_a_listing_shows_which_zones_were_changed(hoster: MultiZoneHarness) -> None:
-    changed_zone = hoster.zones[2]
-    zone = hoster.api.zones.by_key[changed_zone, "a.ns14.net"]
+async def test_a_listing_shows_which_zones_were_changed(multi_zone: MultiZoneHarness) -> None:
+    changed_zone = multi_zone.zones[2]
+    zone = multi_zone.api.zones.by_key[changed_zone, "a.ns14.net"]
     zone["resourceRecords"].append(record("www", "A", "192.0.2.66", ttl=60))
     zone["updated"] = "2024-11-20T08:15:01.000+0100"
     await trio.sleep(120)
-    assert hoster.listener.changed_zones == [changed_zone]
-    assert set(hoster.calls) == {"POST", "GET"}
-    assert hoster.calls.count("GET") == 1
-    assert (await scan_zones(hoster))[changed_zone] == {DOWN_IP, UP_IP, "192.0.2.66"}
+    assert multi_zone.listener.changed_zones == [changed_zone]
+    assert set(multi_zone.calls) == {"POST", "GET"}
+    assert multi_zone.calls.count("GET") == 1
+    assert (await scan_zones(multi_zone))[changed_zone] == {DOWN_IP, UP_IP, "192.0.2.66"}
 
 
 async def test_change_missing_from_listing_is_detected_within_an_hour(
-    hoster: MultiZoneHarness,
+    multi_zone: MultiZoneHarness,
 ) -> None:
-    changed_zone = hoster.zones[2]
-    hoster.api.zones.records(changed_zone).append(record("www", "A", "192.0.2.66", ttl=60))
+    changed_zone = multi_zone.zones[2]
+    multi_zone.api.zones.records(changed_zone).append(record("www", "A", "192.0.2.66", ttl=60))
     await trio.sleep(3700)
-    assert hoster.listener.changed_zones == [changed_zone]
+    assert multi_zone.listener.changed_zones == [changed_zone]
 
 
 async def test_a_zone_that_changed_as_it_was_read_is_read_once_more(
-    hoster: MultiZoneHarness,
+    multi_zone: MultiZoneHarness,
 ) -> None:
     """Timestamps are in whole seconds, so a later change in the same second would be missed."""
-    changed_zone = hoster.zones[2]
-    zone = hoster.api.zones.by_key[changed_zone, "a.ns14.net"]
+    changed_zone = multi_zone.zones[2]
+    zone = multi_zone.api.zones.by_key[changed_zone, "a.ns14.net"]
     zone["updated"] = f"{datetime.fromtimestamp(time.time(), UTC):%Y-%m-%dT%H:%M:%S}.000+0000"
-    await hoster.provider.read(changed_zone, frozenset({f"www.{changed_zone}"}))
-    hoster.api.requests.clear()
+    await multi_zone.provider.read(changed_zone, frozenset({f"www.{changed_zone}"}))
+    multi_zone.api.requests.clear()
     await trio.sleep(70)
-    assert [s.path for s in hoster.api.requests if s.method == "GET"] == [
+    assert [s.path for s in multi_zone.api.requests if s.method == "GET"] == [
         f"/zone/{changed_zone}/a.ns14.net"
     ]
 
 
 async def test_cached_zones_stay_valid_for_a_limited_time_while_listing_fails(
-    hoster: MultiZoneHarness,
+    multi_zone: MultiZoneHarness,
 ) -> None:
-    hoster.api.fail_next(1000, method="POST", status=502, body=BAD_GATEWAY_HTML)
+    multi_zone.api.fail_next(1000, method="POST", status=502, body=BAD_GATEWAY_HTML)
     await trio.sleep(600)
-    hoster.api.requests.clear()
-    assert await scan_zones(hoster) == {zone: {DOWN_IP, UP_IP} for zone in hoster.zones}
-    assert not hoster.api.requests
+    multi_zone.api.requests.clear()
+    assert await scan_zones(multi_zone) == {zone: {DOWN_IP, UP_IP} for zone in multi_zone.zones}
+    assert not multi_zone.api.requests
     await trio.sleep(400)
-    hoster.api.requests.clear()
-    await scan_zones(hoster)
-    assert hoster.api.methods.count("GET") == len(hoster.zones)
+    multi_zone.api.requests.clear()
+    await scan_zones(multi_zone)
+    assert multi_zone.api.methods.count("GET") == len(multi_zone.zones)

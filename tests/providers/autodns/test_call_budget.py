@@ -13,7 +13,7 @@ from dnslb.providers.autodns.rate_limit import PERMIT_TTL_S, AutoDnsRateLimiter,
 
 
 @pytest.fixture
-def budget() -> AutoDnsRateLimiter:
+def rate_limiter() -> AutoDnsRateLimiter:
     return AutoDnsRateLimiter()
 
 
@@ -25,27 +25,31 @@ async def time_of_permit_use(
     return trio.current_time()
 
 
-async def test_budget_starts_empty(budget: AutoDnsRateLimiter, autojump_clock: MockClock) -> None:
+async def test_budget_starts_empty(
+    rate_limiter: AutoDnsRateLimiter, autojump_clock: MockClock
+) -> None:
     await trio.sleep(5)
-    assert [await time_of_permit_use(budget) for _ in range(3)] == pytest.approx([5.4, 5.8, 6.2])
+    assert [await time_of_permit_use(rate_limiter) for _ in range(3)] == pytest.approx(
+        [5.4, 5.8, 6.2]
+    )
 
 
 async def test_idle_budget_accumulates_at_most_one_call(
-    budget: AutoDnsRateLimiter, autojump_clock: MockClock
+    rate_limiter: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
-    await time_of_permit_use(budget)
+    await time_of_permit_use(rate_limiter)
     await trio.sleep(60)
-    assert [await time_of_permit_use(budget) for _ in range(2)] == pytest.approx([60.4, 60.8])
+    assert [await time_of_permit_use(rate_limiter) for _ in range(2)] == pytest.approx([60.4, 60.8])
 
 
 async def test_concurrent_callers_never_exceed_three_calls_per_second(
-    budget: AutoDnsRateLimiter, autojump_clock: MockClock
+    rate_limiter: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
     rng, call_times = random.Random(7), []
 
     async def caller() -> None:
         await trio.sleep(rng.random() * 20)
-        with await budget.acquire(rng.choice(list(RequestPriority))) as permit:
+        with await rate_limiter.acquire(rng.choice(list(RequestPriority))) as permit:
             await trio.sleep(rng.choice([0, 0, 0.1, 0.5]))
             if rng.random() < 0.8 and permit.consume():
                 call_times.append(trio.current_time())
@@ -59,12 +63,12 @@ async def test_concurrent_callers_never_exceed_three_calls_per_second(
 
 
 async def test_permits_are_granted_in_order_of_urgency(
-    budget: AutoDnsRateLimiter, autojump_clock: MockClock
+    rate_limiter: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
     order: list[RequestPriority] = []
 
     async def caller(priority: RequestPriority) -> None:
-        await time_of_permit_use(budget, priority)
+        await time_of_permit_use(rate_limiter, priority)
         order.append(priority)
 
     async with trio.open_nursery() as nursery:
@@ -74,29 +78,29 @@ async def test_permits_are_granted_in_order_of_urgency(
 
 
 async def test_routine_calls_are_not_starved_by_changes(
-    budget: AutoDnsRateLimiter, autojump_clock: MockClock
+    rate_limiter: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
     async def changes() -> None:
         while True:
             async with trio.open_nursery() as nursery:
                 for _ in range(4):
-                    nursery.start_soon(time_of_permit_use, budget, RequestPriority.CHANGE)
+                    nursery.start_soon(time_of_permit_use, rate_limiter, RequestPriority.CHANGE)
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(changes)
         await trio.sleep(1)
-        assert 10 < await time_of_permit_use(budget) < 14
+        assert 10 < await time_of_permit_use(rate_limiter) < 14
         nursery.cancel_scope.cancel()
 
 
 async def test_outstanding_permit_blocks_other_callers(
-    budget: AutoDnsRateLimiter, autojump_clock: MockClock
+    rate_limiter: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
-    permit = await budget.acquire(RequestPriority.CHANGE)
+    permit = await rate_limiter.acquire(RequestPriority.CHANGE)
     call_times: list[float] = []
 
     async def other_caller() -> None:
-        call_times.append(await time_of_permit_use(budget))
+        call_times.append(await time_of_permit_use(rate_limiter))
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(other_caller)
@@ -108,73 +112,73 @@ async def test_outstanding_permit_blocks_other_callers(
 
 
 async def test_unused_permit_is_returned_immediately(
-    budget: AutoDnsRateLimiter, autojump_clock: MockClock
+    rate_limiter: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
-    with await budget.acquire(RequestPriority.CHANGE):
+    with await rate_limiter.acquire(RequestPriority.CHANGE):
         pass
-    assert await time_of_permit_use(budget) == pytest.approx(0.4)
+    assert await time_of_permit_use(rate_limiter) == pytest.approx(0.4)
 
 
 async def test_permit_can_be_used_only_once(
-    budget: AutoDnsRateLimiter, autojump_clock: MockClock
+    rate_limiter: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
-    permit = await budget.acquire(RequestPriority.CHANGE)
+    permit = await rate_limiter.acquire(RequestPriority.CHANGE)
     assert permit.consume()
     assert not permit.consume()
     permit.release()
-    assert await time_of_permit_use(budget) == pytest.approx(0.8)
+    assert await time_of_permit_use(rate_limiter) == pytest.approx(0.8)
 
 
 async def test_abandoned_permit_expires(
-    budget: AutoDnsRateLimiter, autojump_clock: MockClock
+    rate_limiter: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
-    abandoned_permit = await budget.acquire(RequestPriority.CHANGE)
-    assert await time_of_permit_use(budget) == pytest.approx(0.4 + PERMIT_TTL_S)
+    abandoned_permit = await rate_limiter.acquire(RequestPriority.CHANGE)
+    assert await time_of_permit_use(rate_limiter) == pytest.approx(0.4 + PERMIT_TTL_S)
     assert not abandoned_permit.consume()
 
 
 async def test_expired_permit_is_unusable_even_without_waiters(
-    budget: AutoDnsRateLimiter, autojump_clock: MockClock
+    rate_limiter: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
-    abandoned_permit = await budget.acquire(RequestPriority.CHANGE)
+    abandoned_permit = await rate_limiter.acquire(RequestPriority.CHANGE)
     await trio.sleep(PERMIT_TTL_S)
     assert not abandoned_permit.consume()
 
 
 async def test_cancelled_waiter_consumes_no_budget(
-    budget: AutoDnsRateLimiter, autojump_clock: MockClock
+    rate_limiter: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
     with trio.move_on_after(0.3):
-        await budget.acquire(RequestPriority.FINISH)
-    assert await time_of_permit_use(budget) == pytest.approx(0.4)
+        await rate_limiter.acquire(RequestPriority.FINISH)
+    assert await time_of_permit_use(rate_limiter) == pytest.approx(0.4)
 
 
 async def test_next_waiter_is_woken_when_the_first_is_cancelled(
-    budget: AutoDnsRateLimiter, autojump_clock: MockClock
+    rate_limiter: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
     async def cancelled_waiter() -> None:
         with trio.move_on_after(0.1):
-            await budget.acquire(RequestPriority.FINISH)
+            await rate_limiter.acquire(RequestPriority.FINISH)
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(cancelled_waiter)
         await trio.testing.wait_all_tasks_blocked()
-        assert await time_of_permit_use(budget) == pytest.approx(0.4)
+        assert await time_of_permit_use(rate_limiter) == pytest.approx(0.4)
 
 
 async def test_hold_delays_even_the_most_urgent_call(
-    budget: AutoDnsRateLimiter, autojump_clock: MockClock
+    rate_limiter: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
-    await time_of_permit_use(budget)
-    budget.pause_for(6)
-    assert await time_of_permit_use(budget, RequestPriority.FINISH) == pytest.approx(6.4)
+    await time_of_permit_use(rate_limiter)
+    rate_limiter.pause_for(6)
+    assert await time_of_permit_use(rate_limiter, RequestPriority.FINISH) == pytest.approx(6.4)
 
 
 async def test_hold_applies_before_the_first_call(
-    budget: AutoDnsRateLimiter, autojump_clock: MockClock
+    rate_limiter: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
-    budget.pause_for(6)
-    assert await time_of_permit_use(budget) == pytest.approx(6)
+    rate_limiter.pause_for(6)
+    assert await time_of_permit_use(rate_limiter) == pytest.approx(6)
 
 
 @pytest.mark.parametrize("rate", [0, -1])

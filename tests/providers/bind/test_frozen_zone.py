@@ -21,11 +21,11 @@ async def test_freeze_and_thaw_do_not_bypass_the_wildcard_approval(
         harness = await ControllerWithProvider(
             provider, balancer(WWW, A, ttl=60), adopt_existing=False
         ).start()
-        held_changes = harness.sim.held()
+        held_changes = harness.sim.held_ids()
         server.rndc("thaw", ZONE)
         await harness.feed(ZonesPossiblyChanged((ZONE,)))
         await harness.wait(15)
-    assert not harness.writes
+    assert not harness.write_times
     assert [
         alert.subject for alert in harness.sim.status.attention if alert.kind == "held-wildcard"
     ] == held_changes

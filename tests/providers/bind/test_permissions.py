@@ -12,7 +12,7 @@ import trio
 from dnslb.errors import ProviderError, ProviderRefusal
 from dnslb.model.dns.records import RRsetKey
 from dnslb.providers.bind.provider import Rfc2136Provider
-from dnslb.providers.common.call_order import CURRENT_TURN, Rank, Turn
+from dnslb.providers.common.call_order import CURRENT_TURN, JobRank, Turn
 from tests.providers.bind.scripted_server import HOST, PORT, Peer, response
 from tests.system.servers.named import KEY, NamedZone, StartNamed
 
@@ -43,7 +43,7 @@ async def test_failover_interrupts_the_search_for_denied_names_once(named: Start
     provider, turn = Rfc2136Provider(server.address, KEY, "tests"), Turn()
     names = frozenset(NAMES[320:324])
     keys = frozenset(RRsetKey(name, "A") for name in names)
-    turn.rank = Rank.FAILOVER
+    turn.rank = JobRank.FAILOVER
     CURRENT_TURN.set(turn)
     first_read, second_read, third_read = [
         await provider.read(ZONE, names, configured=keys) for _ in range(3)

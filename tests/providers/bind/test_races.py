@@ -60,7 +60,7 @@ class Run:
         prepared_write = (
             await self.old_leader.prepare(stale_plan, self.token) if stop == "prepared" else None
         )
-        stored_token = await self.depose(rival)
+        stored_token = await self.replace_leader(rival)
         await self.edit(reading, stale_plan)
         records_before, serial = await records(self.server), self.server.serial(ZONE)
         kind = ProviderRefusal if rival == "stranger" else FenceLost
@@ -110,7 +110,7 @@ class Run:
             assert current_rrset == (planned_change.after if was_written else planned_change.before)
         return new_token
 
-    async def depose(self, rival: Rival) -> FencingToken | None:
+    async def replace_leader(self, rival: Rival) -> FencingToken | None:
         new_token = self.successor
         if rival == "reset":
             await fence_of(self.new_leader).reset(ZONE)

@@ -9,7 +9,7 @@ import trio
 from dnslb.errors import ProviderError, ProviderRefusal, ProviderTemporary
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.dns.wildcards import Wildcard
-from dnslb.providers.bind.connections import QUERIES_MAX, DnsServerClient
+from dnslb.providers.bind.connections import PARALLEL_QUERIES_MAX, DnsServerClient
 from dnslb.providers.bind.primary_server import PrimaryServer, TsigKey
 from dnslb.providers.bind.provider import TRANSFER_NAMES_MIN, Rfc2136Provider
 from dnslb.providers.bind.reader import PrimaryZoneReader
@@ -298,7 +298,7 @@ async def test_many_names_share_few_connections(named: StartNamed) -> None:
     assert all(
         observed_records.records(name, "A").rdatas == (bytes([192, 0, 2, 1]),) for name in names
     )
-    assert 1 <= client.idle_count <= QUERIES_MAX
+    assert 1 <= client.idle_count <= PARALLEL_QUERIES_MAX
     await client.aclose()
 
 

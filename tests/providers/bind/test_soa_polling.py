@@ -21,7 +21,7 @@ from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock
 from dnslb.net.dns.wire import encode_name
 from dnslb.providers.bind import soa_polling as watch_module
-from dnslb.providers.bind.connections import UPDATES_MAX, DnsServerClient
+from dnslb.providers.bind.connections import PARALLEL_UPDATES_MAX, DnsServerClient
 from dnslb.providers.bind.primary_server import PrimaryServer
 from dnslb.providers.bind.provider import Rfc2136Provider
 from dnslb.providers.bind.soa_polling import (
@@ -80,7 +80,7 @@ class FakeZoneListener:
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("ROUND_S", "PAUSE_S_MAX", "UNRESPONSIVE_S"):
         monkeypatch.setattr(watch_module, name, 0.02)
-    backoff = Backoff(first_s=0.02, max_s=0.02, jitter=0.0)
+    backoff = Backoff(initial_s=0.02, max_s=0.02, jitter=0.0)
     monkeypatch.setattr(watch_module, "_RETRY_BACKOFF", backoff)
 
 
@@ -193,7 +193,7 @@ async def test_polling_yields_to_pending_updates(mock_time: None, nursery: trio.
 
     client = DnsServerClient(PrimaryServer("ns.test", 53, None), connect=connect)
     start_time = trio.current_time()
-    for update in range(UPDATES_MAX // 2):
+    for update in range(PARALLEL_UPDATES_MAX // 2):
         await client.update_limiter.acquire_on_behalf_of(update)
     nursery.start_soon(SoaPoller(client, Clock()).run, FakeZoneListener())
     await trio.sleep(1)

@@ -17,8 +17,8 @@ import trio.testing
 from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderRefusal, ProviderTemporary
 from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
 from dnslb.net.dns.wire import query
-from dnslb.providers.bind.connections import UPDATES_MAX
-from dnslb.providers.bind.provider import BATCH_MAX, PreparedUpdate, Rfc2136Provider
+from dnslb.providers.bind.connections import PARALLEL_UPDATES_MAX
+from dnslb.providers.bind.provider import BATCH_SIZE_MAX, PreparedUpdate, Rfc2136Provider
 from tests.patience import WAIT_TIMEOUT_S
 from tests.providers.bind.harness import (
     TOKEN,
@@ -56,12 +56,12 @@ def names(count: int) -> list[str]:
 )
 async def test_two_hundred_changes_are_one_update(named: StartNamed, options: str) -> None:
     server = named(NamedZone(ZONE, "n0 A 192.0.2.9\nother A 192.0.2.8\n", options))
-    rrsets = [address_rrset(name, f"192.0.2.{i}") for i, name in enumerate(names(BATCH_MAX))]
+    rrsets = [address_rrset(name, f"192.0.2.{i}") for i, name in enumerate(names(BATCH_SIZE_MAX))]
     async with provider_on(server, fence_token=TOKEN) as provider:
         serial = server.serial(ZONE)
         receipt = await write(provider, *rrsets)
         assert set(receipt.rrsets) == set(rrsets)
-        reading = await provider.read(ZONE, frozenset(names(BATCH_MAX)))
+        reading = await provider.read(ZONE, frozenset(names(BATCH_SIZE_MAX)))
     assert dict(reading.rrsets) == {rrset.key: rrset for rrset in rrsets}
     if options == POLICY:
         assert server.serial(ZONE) == serial + 1
@@ -75,7 +75,7 @@ async def test_more_than_a_batch_is_refused_before_anything_is_sent(named: Start
     async with provider_on(server, fence_token=TOKEN) as provider:
         with pytest.raises(ProviderRefusal, match="201 changes, and the limit is 200"):
             await write(
-                provider, *(address_rrset(name, "192.0.2.1") for name in names(BATCH_MAX + 1))
+                provider, *(address_rrset(name, "192.0.2.1") for name in names(BATCH_SIZE_MAX + 1))
             )
 
 
@@ -276,17 +276,17 @@ async def test_number_of_concurrent_updates_is_limited(
     async def prepare(name: str) -> None:
         prepared_writes.append(await provider.prepare(creation_plan(name), TOKEN))
 
-    for name in names(UPDATES_MAX + 4):
+    for name in names(PARALLEL_UPDATES_MAX + 4):
         nursery.start_soon(prepare, name)
     await trio.testing.wait_all_tasks_blocked()
-    assert len(prepared_writes) == UPDATES_MAX
+    assert len(prepared_writes) == PARALLEL_UPDATES_MAX
     # Reading goes on meanwhile.
     assert (await provider._client.query(partial(query, ZONE, "SOA"))).rcode == dns.rcode.NOERROR
     await prepared_writes.pop().aclose()
     await prepared_writes[0].send()
     await prepared_writes.pop(0).aclose()
     await trio.testing.wait_all_tasks_blocked()
-    assert len(prepared_writes) == UPDATES_MAX
+    assert len(prepared_writes) == PARALLEL_UPDATES_MAX
     for _ in range(3):
         while prepared_writes:
             await prepared_writes.pop().aclose()
@@ -309,7 +309,7 @@ async def test_most_writes_in_a_burst_skip_the_preflight_update(
         for name in names(count):
             writers.start_soon(send, name)
     # The first ones find no connection that is alive.
-    assert peer.update_count == count + UPDATES_MAX
+    assert peer.update_count == count + PARALLEL_UPDATES_MAX
     await provider.aclose()
 
 
@@ -317,7 +317,7 @@ async def assert_no_leaks(provider: Rfc2136Provider) -> None:
     """Assert that all update slots are free again."""
     with trio.fail_after(WAIT_TIMEOUT_S):
         async with trio.open_nursery() as nursery:
-            for _ in range(UPDATES_MAX):
+            for _ in range(PARALLEL_UPDATES_MAX):
                 nursery.start_soon(provider._client.update_limiter.acquire_on_behalf_of, object())
     await provider.aclose()
 
@@ -354,7 +354,7 @@ async def test_refused_write_releases_its_concurrency_slot(named: StartNamed) ->
     )
     stale_plan = Plan(ZONE, (change,), TOKEN.term)
     async with provider_on(server, fence_token=TOKEN) as provider:
-        for _ in range(UPDATES_MAX + 1):
+        for _ in range(PARALLEL_UPDATES_MAX + 1):
             with pytest.raises(ProviderConflict):
                 await apply_plan(provider, stale_plan)
         await write(provider, address_rrset(WWW, "192.0.2.1"))

@@ -115,7 +115,7 @@ async def test_proxied_key_applies_only_to_a_name_without_records(
     harness = await start(backend, A, IPV6, proxied=config_proxied)
     await harness.wait(5)
     assert api.fields_at(WWW, "proxied") == {A: (expected,), IPV6: (expected,)}
-    await harness.assert_quiet_minute(writes=len(harness.writes))
+    await harness.assert_no_more_writes(writes=len(harness.write_times))
 
 
 async def test_proxy_that_the_operator_turns_off_stays_off(
@@ -149,7 +149,7 @@ async def test_proxied_name_ignores_the_configured_ttl_and_is_verified_through_t
     harness = await start(backend, A, B, ttl=3600)
     assert api.writes == []
     await harness.vote(A, "down")
-    await harness.assert_quiet_minute(writes=1)
+    await harness.assert_no_more_writes(writes=1)
     status = harness.sim.status
     assert [(change.state, change.cached_until_wall) for change in status.changes] == [
         ("published", None)
@@ -182,7 +182,7 @@ async def test_ttl_applies_to_a_proxied_name_in_a_paused_zone(
     assert status.zones[ZONE].proxied == frozenset()
     assert [(change.state, change.ttl_before) for change in status.changes] == [("applied", 300)]
     await harness.vote(A, "up")
-    await harness.assert_quiet_minute(writes=2)
+    await harness.assert_no_more_writes(writes=2)
     assert api.fields_at(WWW, "proxied") == {A: (True,), B: (True,)}
 
 
@@ -194,7 +194,7 @@ async def test_drain_notices_that_the_zone_was_paused_since_the_last_read(
     harness = await start(backend, A, B)
     api.zones[0]["paused"] = True
     assert harness.sim.command("drain", A).ok
-    plan = harness.sim.waiting[0]
+    plan = harness.sim.queued_plans[0]
     with pytest.raises(ProviderConflict, match="was paused"):
         await harness.run_pending_io()
     await harness.feed(WriteEnded(WriteOutcome(plan, Failure("conflict", "was paused"))))

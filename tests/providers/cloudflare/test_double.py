@@ -14,15 +14,15 @@ import pytest
 
 from tests.doubles.hosted.api import SECRET, ZONE
 from tests.doubles.hosted.cloudflare import BATCH_MAX, ZONE_ID
-from tests.doubles.hosted.cloudflare_server import CALLS_MAX, LimitedCloudflare
+from tests.doubles.hosted.cloudflare_server import CALLS_MAX, RateLimitedCloudflare
 
 pytestmark = pytest.mark.long  # Importing the SDK takes seconds.
 WWW, IP_1, IP_2, IP_3 = f"www.{ZONE}", "192.0.2.1", "192.0.2.2", "192.0.2.3"
 
 
 @pytest.fixture
-def api() -> Iterator[LimitedCloudflare]:
-    api = LimitedCloudflare(clock=lambda: 0.0)
+def api() -> Iterator[RateLimitedCloudflare]:
+    api = RateLimitedCloudflare(clock=lambda: 0.0)
     api.add(WWW, IP_1, proxied=True, comment="first", tags=["site:a"])
     api.add(WWW, IP_2, proxied=True)
     api.add(f"_dnslb.{ZONE}", '"text"', type="TXT", ttl=300)
@@ -36,7 +36,7 @@ def sdk() -> Any:
 
 
 @pytest.fixture
-def client(api: LimitedCloudflare, sdk: Any) -> Iterator[Any]:
+def client(api: RateLimitedCloudflare, sdk: Any) -> Iterator[Any]:
     http_client = sdk.DefaultHttpxClient(trust_env=False)
     url = f"{api.url}/client/v4"
     with sdk.Cloudflare(
@@ -61,7 +61,7 @@ def test_match_parameter_decides_how_filters_combine(client: Any) -> None:
 
 
 def test_patch_keeps_omitted_fields_and_put_resets_them(
-    api: LimitedCloudflare, client: Any
+    api: RateLimitedCloudflare, client: Any
 ) -> None:
     fields = {"zone_id": ZONE_ID, "name": WWW, "type": "A", "ttl": 60, "content": IP_3}
     record_id = next(iter(api.records))
@@ -77,7 +77,7 @@ def test_patch_keeps_omitted_fields_and_put_resets_them(
 
 
 def test_batch_deletes_first_and_reaches_name_servers_in_steps(
-    api: LimitedCloudflare, client: Any
+    api: RateLimitedCloudflare, client: Any
 ) -> None:
     first_id, second_id, _ = api.records
     result = client.dns.records.batch(
@@ -101,7 +101,7 @@ def test_batch_deletes_first_and_reaches_name_servers_in_steps(
     ],
 )
 def test_failed_batch_changes_nothing(
-    api: LimitedCloudflare, client: Any, sdk: Any, operations: dict[str, object], code: int
+    api: RateLimitedCloudflare, client: Any, sdk: Any, operations: dict[str, object], code: int
 ) -> None:
     records_before = dict(api.records)
     with pytest.raises(sdk.APIStatusError) as exc_info:
@@ -113,7 +113,7 @@ def test_failed_batch_changes_nothing(
 
 
 def test_sdk_recognizes_a_missing_permission_and_the_rate_limit(
-    api: LimitedCloudflare, client: Any, sdk: Any
+    api: RateLimitedCloudflare, client: Any, sdk: Any
 ) -> None:
     api.is_read_only = True
     with pytest.raises(sdk.PermissionDeniedError):

@@ -190,7 +190,7 @@ async def test_name_with_unknown_proxy_setting_is_not_created_in_a_zone_that_use
     api.add(NEW_NAME, IP_1, proxied=True)
     await backend.fence.take(ZONE, NEXT_TERM)
     if evidence == "another name":
-        backend.mark(TOKEN)
+        backend.write_marker(TOKEN)
     else:
         api.put(NEW_NAME, "A", 0, ())
     backend.restart()
@@ -251,7 +251,7 @@ async def test_write_of_a_former_leader_fails_as_a_whole(
 ) -> None:
     await backend.fence.take(ZONE, NEXT_TERM)
     plan = plan_for(await backend.read(), {KEY: rrset(WWW, IP_1)})
-    api.before_write = lambda: backend.mark(NEXT_TERM._replace(term=3))
+    api.before_write = lambda: backend.write_marker(NEXT_TERM._replace(term=3))
     with pytest.raises(ProviderConflict):
         await apply_plan(backend.provider, plan, NEXT_TERM)
     assert api.fields_at(WWW) == {}

@@ -52,10 +52,10 @@ class MemoryApiHarness:
         api.put(ZONE, ALIAS, "CNAME", 60, [ALIAS_TARGET])
         for i in range(filler_count):
             api.put(ZONE, f"host{i}.{ZONE}", "A", 60, ["198.51.100.1", "198.51.100.2"])
-        self.mark(TOKEN)
+        self.write_marker(TOKEN)
         self.provider = HostedProvider(api, TOKEN.owner_id, RateLimit(5, 1.0))
 
-    def mark(self, token: FencingToken) -> None:
+    def write_marker(self, token: FencingToken) -> None:
         self.api.put(ZONE, MARKER, "TXT", 300, [marker.format_marker(token)])
 
     async def edit(self, key: RRsetKey, new: RRset | None) -> None:
@@ -85,9 +85,9 @@ class MemoryApiHarness:
 
 
 class TestReadByName(ProviderSuite, FenceSuite):
-    async def mark(self, backend: FenceHarness, token: FencingToken) -> None:
+    async def write_marker(self, backend: FenceHarness, token: FencingToken) -> None:
         assert isinstance(backend, MemoryApiHarness)
-        backend.mark(token)
+        backend.write_marker(token)
 
     @pytest.fixture(params=[True, False], ids=["compares", "ids"])
     def backend(self, request: pytest.FixtureRequest) -> MemoryApiHarness:
@@ -146,7 +146,7 @@ async def test_failover_ends_a_write_before_its_next_batch(
         await backend.fail_over(*rrsets)
     written_rrsets = exc_info.value.receipt.rrsets if exc_info.value.receipt else ()
     assert (len(backend.api.batches), len(written_rrsets)) == (batches_sent, 64 * batches_sent)
-    assert exc_info.value.unwritten == {
+    assert exc_info.value.rrset_errors == {
         record_set.key: None for record_set in rrsets if record_set not in written_rrsets
     }
 
@@ -206,7 +206,7 @@ async def test_takeover_between_read_and_batch_fails_the_batch(
     send = backend.api.send
 
     async def take_over_first(batch: Batch) -> None:
-        backend.mark(NEWER_TOKEN)
+        backend.write_marker(NEWER_TOKEN)
         await send(batch)
 
     monkeypatch.setattr(backend.api, "send", take_over_first)
@@ -220,7 +220,7 @@ async def test_marker_is_read_before_a_write_even_if_the_service_ignores_the_con
     backend = MemoryApiHarness()
     backend.api.ignores_condition = True
     reading = await backend.provider.read(ZONE, NAMES)
-    backend.mark(NEWER_TOKEN)
+    backend.write_marker(NEWER_TOKEN)
     with pytest.raises(FenceLost):
         await apply_plan(backend.provider, plan_for(reading, {FAILOVER_RRSET.key: FAILOVER_RRSET}))
     assert backend.api.batches == []

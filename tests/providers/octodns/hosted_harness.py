@@ -56,7 +56,7 @@ class HostedHarness(Generic[A]):
             api.put(*record_set.key, record_set.ttl, record_set.values)
         api.put(ALIAS, "CNAME", 300, [f"{ALIAS_TARGET}."])
         api.put(f"other.{ZONE}", "A", 300, ["198.51.100.2"])
-        self.mark(TOKEN)
+        self.write_marker(TOKEN)
 
     def restart(self, **settings: object) -> None:
         """Start with a provider that remembers nothing, and has these settings in addition."""
@@ -66,7 +66,7 @@ class HostedHarness(Generic[A]):
         assert self.provider.fence is not None
         self.fence = self.provider.fence
 
-    def mark(self, token: FencingToken) -> None:
+    def write_marker(self, token: FencingToken) -> None:
         self.api.put(MARKER, "TXT", 300, [f'"{marker.format_marker(token)}"'])
 
     async def read(self) -> ZoneReading:

@@ -117,7 +117,7 @@ async def test_output_printed_by_provider_class_does_not_corrupt_the_response(
 async def test_hanging_read_is_killed_after_timeout(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(provider, "READ_S_MAX", 0.5)
+    monkeypatch.setattr(provider, "READ_TIMEOUT_S", 0.5)
     message = await read_error_message(OctodnsHarness(tmp_path, fault="hangs at populate"))
     assert "timed out after 0.5 s and was killed" in message
 

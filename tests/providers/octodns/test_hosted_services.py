@@ -117,7 +117,7 @@ async def test_failed_listing_does_not_overwrite_a_foreign_marker(
     if not uses_adapter:
         monkeypatch.setattr("dnslb.providers.octodns.adapters.selection._ADAPTERS", {})
     backend = host(Hetzner())
-    backend.mark(FencingToken("others", 1, 1, "abc"))
+    backend.write_marker(FencingToken("others", 1, 1, "abc"))
     backend.api.faults.append(Fault("GET", "/rrsets", hetzner.error(500, "server_error"), failures))
     with pytest.raises(ProviderTemporary, match="GET /zones/1/rrsets returned HTTP 500"):
         await backend.fence.take(ZONE, TOKEN)
@@ -126,7 +126,7 @@ async def test_failed_listing_does_not_overwrite_a_foreign_marker(
 
 async def test_empty_listing_is_confirmed_by_a_second_one(host: Host[Hetzner]) -> None:
     backend = host(Hetzner())
-    backend.mark(FencingToken("others", 1, 1, "abc"))
+    backend.write_marker(FencingToken("others", 1, 1, "abc"))
     backend.api.faults.append(Fault("GET", "/rrsets", Reply(200, {"rrsets": []})))
     with pytest.raises(ProviderRefusal, match="belongs to the owner id 'others'"):
         await backend.fence.take(ZONE, TOKEN)

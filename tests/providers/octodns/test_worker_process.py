@@ -119,7 +119,7 @@ async def test_output_without_newline_is_not_a_response(monkeypatch: pytest.Monk
 async def test_worker_that_closes_stdout_but_keeps_running_is_killed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(process, "EXIT_S_MAX", 0.1)
+    monkeypatch.setattr(process, "EXIT_TIMEOUT_S", 0.1)
     code = "import os, time; os.close(1); time.sleep(3600)"
     assert "did not respond" in await fake_worker_error(monkeypatch, code)
 

@@ -40,7 +40,7 @@ class Route53Harness:
             aws.put(*record_set.key, record_set.ttl, record_set.values)
         aws.put(ALIAS, "CNAME", 300, [ALIAS_TARGET])
         aws.put(f"other.{ZONE}", "A", 300, ["198.51.100.2"])
-        self.mark(TOKEN)
+        self.write_marker(TOKEN)
         self.dump_lines: list[str] = []
         self.started_providers: list[Route53Provider] = []
         self.restart()
@@ -55,7 +55,7 @@ class Route53Harness:
         self.provider = Route53Provider(self.api, TOKEN.owner_id)
         self.started_providers.append(self.provider)
 
-    def mark(self, token: FencingToken) -> None:
+    def write_marker(self, token: FencingToken) -> None:
         self.aws.put(MARKER, "TXT", 300, [f'"{marker.format_marker(token)}"'])
 
     def add_filler_names(self, count: int) -> None:

@@ -86,7 +86,7 @@ async def test_rejection_is_reported_if_reloading_the_credentials_hangs(
     text = await trio.Path(script).read_text()
     await trio.Path(script).write_text(re.sub('"Expiration": "[^"]*", ', "", text))
     await backend.provider.read(ZONE, NAMES)
-    monkeypatch.setattr("dnslb.providers.common.http_api.RENEW_S_MAX", 0.01)
+    monkeypatch.setattr("dnslb.providers.common.http_api.CREDENTIAL_RELOAD_S_MAX", 0.01)
     hang_until(unblock, monkeypatch)
     backend.aws.keys = {}
     with pytest.raises(ProviderRefusal, match="InvalidClientTokenId"):

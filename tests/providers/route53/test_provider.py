@@ -113,7 +113,7 @@ async def test_takeover_between_read_and_batch_changes_nothing(
     send = backend.api.send
 
     async def take_over_first(batch: Batch) -> None:
-        backend.mark(TOKEN._replace(term=2))
+        backend.write_marker(TOKEN._replace(term=2))
         await send(batch)
 
     monkeypatch.setattr(backend.api, "send", take_over_first)

@@ -98,7 +98,7 @@ def which_except_nice(program: str) -> str | None:
 async def zone_dir(
     tmp_path: Path, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
 ) -> ZoneDirectory:
-    for name in ("POLL_S", "RECHECK_S", "WRITE_PAUSE_S"):
+    for name in ("POLL_INTERVAL_S", "RECHECK_INTERVAL_S", "WRITE_PAUSE_S"):
         monkeypatch.setattr(checkzone_module, name, 0.01)
     monkeypatch.setattr(checkzone_module, "TIME_SHARE_MAX", 1.0)
     # At the lowest priority its turn may not come for minutes beside other tests.
@@ -404,7 +404,7 @@ async def test_running_validation_does_not_delay_writes(
 async def test_valid_file_is_not_revalidated_after_own_writes(
     zone_dir: ZoneDirectory, program: Program, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(checkzone_module, "RECHECK_S", 1000.0)
+    monkeypatch.setattr(checkzone_module, "RECHECK_INTERVAL_S", 1000.0)
     program.gate_file.touch()
     zone_dir.listener.kept = [ZONE, "broken.example"]
     zone_dir.start()

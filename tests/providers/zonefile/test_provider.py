@@ -842,7 +842,7 @@ class FakeZoneListener:
 async def test_external_change_is_detected_once(
     file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(disk_module, "POLL_S", 0.01)
+    monkeypatch.setattr(disk_module, "POLL_INTERVAL_S", 0.01)
     provider, listener = provider_of(file), FakeZoneListener()
 
     async def collect_changes() -> list[str]:
@@ -878,7 +878,7 @@ async def test_change_is_reported_although_a_zone_lookup_saw_it_first(
     file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The leader of a cluster probes the provider with such lookups every few seconds."""
-    monkeypatch.setattr(disk_module, "POLL_S", 0.01)
+    monkeypatch.setattr(disk_module, "POLL_INTERVAL_S", 0.01)
     provider, listener = provider_of(file), FakeZoneListener()
     await provider.read(ZONE, NAMES)
     file.write_text(TEXT.replace("192.0.2.99", "192.0.2.198"))

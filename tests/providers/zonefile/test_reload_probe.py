@@ -19,7 +19,7 @@ from dnslb.providers.zonefile.reload import ReloadCommand
 from dnslb.providers.zonefile.reload_marker import (
     ReloadMarker,
     can_hold_marker,
-    marker_in,
+    find_marker,
     with_marker,
 )
 from dnslb.providers.zonefile.reload_probe import ProbedFile, ReloadProbe
@@ -42,15 +42,15 @@ def test_marker_is_appended_once_and_then_replaced(tail: str) -> None:
         parse_zone(with_marker(parse_zone(ZONE_HEADER + tail), old_marker, 60)), new_marker, 60
     )
     assert text.startswith(ZONE_HEADER + tail)
-    assert marker_in(parse_zone(text)) == new_marker
+    assert find_marker(parse_zone(text)) == new_marker
     (record,) = dns.zone.from_text(text, ZONE).find_rdataset("_dnslb-reload", "TXT")
     assert record.to_text() == f'"{new_marker.text}"'
 
 
 def test_marker_that_is_commented_out_or_damaged_does_not_count() -> None:
     text = with_marker(parse_zone(ZONE_HEADER), ReloadMarker.for_time(1e9), 60)
-    assert marker_in(parse_zone(text.replace("_dnslb", "; _dnslb"))) is None
-    assert marker_in(parse_zone(text.replace("2001-09", "2001-19"))) is None
+    assert find_marker(parse_zone(text.replace("_dnslb", "; _dnslb"))) is None
+    assert find_marker(parse_zone(text.replace("2001-09", "2001-19"))) is None
 
 
 def test_zone_that_is_a_dname_gets_no_marker() -> None:
@@ -71,7 +71,7 @@ class Site:
         self.server: ServedText | None = ServedText(1, (), is_guessed=False)
         self.loads_at_once = False
         self.is_paused = False
-        self.writes = 0
+        self.write_count = 0
         self.probe = ReloadProbe(
             self._query_servers, self._file, None, self.clock, timeout_s=timeout_s, dry_run=dry_run
         )
@@ -81,14 +81,17 @@ class Site:
         return [self.server] if self.server else []
 
     def _file(self, zone: str) -> ProbedFile:
-        return ProbedFile(Path("db"), self.marker, (1, 1 + self.writes))
+        return ProbedFile(Path("db"), self.marker, (1, 1 + self.write_count))
 
     def zones(self) -> Collection[str]:
         return [ZONE]
 
     def report_changed(self, zones: Collection[str]) -> None:
         if zones and self.probe.wants_write(ZONE) and not self.is_paused:
-            self.marker, self.writes = ReloadMarker.for_time(self.clock.now().wall), self.writes + 1
+            self.marker, self.write_count = (
+                ReloadMarker.for_time(self.clock.now().wall),
+                self.write_count + 1,
+            )
             self.probe.note_written(ZONE, self.marker)
             if self.loads_at_once:
                 self.load()
@@ -98,7 +101,7 @@ class Site:
 
     def load(self) -> None:
         assert self.marker is not None
-        self.server = ServedText(1 + self.writes, (self.marker.text,), is_guessed=False)
+        self.server = ServedText(1 + self.write_count, (self.marker.text,), is_guessed=False)
 
     async def run(self, seconds: float) -> None:
         with trio.move_on_after(seconds):
@@ -125,7 +128,7 @@ async def test_server_that_reloads_by_itself_raises_no_alarm(
     assert "waiting for the test record" in site.untested_message
     site.load()
     await site.run(600)
-    assert (site.is_blocked, site.untested_message, site.writes) == (False, "", 1)
+    assert (site.is_blocked, site.untested_message, site.write_count) == (False, "", 1)
 
 
 async def test_manual_reload_does_not_end_the_blocker_but_a_command_does(
@@ -136,12 +139,12 @@ async def test_manual_reload_does_not_end_the_blocker_but_a_command_does(
     assert "no file-reload-command is set" in str(site.probe.blocker(ZONE))
     site.load()
     await site.run(300)
-    assert (site.is_blocked, site.writes) == (True, 2)
+    assert (site.is_blocked, site.write_count) == (True, 2)
     site.loads_at_once = True
     site.load()
     site.probe.set_command(ReloadCommand("true"))
     await site.run(300)
-    assert (site.is_blocked, site.untested_message, site.writes) == (False, "", 3)
+    assert (site.is_blocked, site.untested_message, site.write_count) == (False, "", 3)
 
 
 async def test_blocker_ends_when_the_server_starts_to_reload_in_time(
@@ -152,7 +155,7 @@ async def test_blocker_ends_when_the_server_starts_to_reload_in_time(
     site.loads_at_once = True
     site.load()
     await site.run(20)
-    assert (site.is_blocked, site.writes) == (False, 2)
+    assert (site.is_blocked, site.write_count) == (False, 2)
 
 
 async def test_unserved_marker_of_an_earlier_run_shows_without_a_write(
@@ -163,7 +166,7 @@ async def test_unserved_marker_of_an_earlier_run_shows_without_a_write(
     with pytest.raises(WriteBlocked, match="no name server served the test record"):
         await site.probe.caveat(ZONE)
     await site.run(5)
-    assert (site.is_blocked, site.writes) == (True, 0)
+    assert (site.is_blocked, site.write_count) == (True, 0)
     site.load()
     assert "no file-reload-command is set" in (await site.probe.caveat(ZONE)).text
 
@@ -175,7 +178,7 @@ async def test_zone_that_may_not_be_written_is_reported_as_untested(
     site = Site(dry_run=dry_run)
     site.is_paused = not dry_run
     await site.run(200)
-    assert (site.is_blocked, site.writes) == (False, 0)
+    assert (site.is_blocked, site.write_count) == (False, 0)
     assert reason in site.untested_message
 
 
@@ -186,7 +189,7 @@ async def test_nothing_is_written_if_no_server_has_this_zone(
     site = Site()
     site.server = server
     await site.run(200)
-    assert (site.is_blocked, site.writes) == (False, 0)
+    assert (site.is_blocked, site.write_count) == (False, 0)
     assert "no server was found" in site.untested_message
 
 
@@ -197,7 +200,7 @@ async def test_marker_that_others_remove_is_written_again_without_an_alarm(
     await site.run(5)
     site.marker, site.loads_at_once = None, True
     await site.run(200)
-    assert (site.is_blocked, site.untested_message, site.writes) == (False, "", 2)
+    assert (site.is_blocked, site.untested_message, site.write_count) == (False, "", 2)
 
 
 @pytest.mark.parametrize("loads_at_once", [True, False])

@@ -119,7 +119,7 @@ def no_delays(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(served_module, "LOAD_S_MAX", 0.0)
 
 
-async def review(file: Path, servers: Servers, *changes: Change) -> Rollback | None:
+async def verify_reload(file: Path, servers: Servers, *changes: Change) -> Rollback | None:
     provider = ZoneFileProvider(file.parent, "true", query_serials=servers.query_serials)
     token, plan = FencingToken("tests", 1, 0, "nonce"), Plan(ZONE, changes, 0)
     prepared_write = await provider.prepare(plan, token)
@@ -138,7 +138,7 @@ async def test_rejected_zone_rolls_back_new_names_and_ttls_but_not_failovers(
 ) -> None:
     file = tmp_path / f"{ZONE}.zone"
     file.write_text(TEXT + "ttl 60 A 192.0.2.3\n")
-    rollback = await review(
+    rollback = await verify_reload(
         file,
         Servers([server_serial(LOCAL_IP, 7)]),
         change("www", WWW, rrset("www", "192.0.2.9")),
@@ -158,7 +158,7 @@ async def test_failover_waits_for_no_server(tmp_path: Path) -> None:
     file = tmp_path / f"{ZONE}.zone"
     file.write_text(TEXT)
     servers = Servers([server_serial(LOCAL_IP, 7)])
-    assert await review(file, servers, change("www", WWW, rrset("www", "192.0.2.9"))) is None
+    assert await verify_reload(file, servers, change("www", WWW, rrset("www", "192.0.2.9"))) is None
     assert servers.query_count == 0
 
 
@@ -192,9 +192,9 @@ async def test_file_not_loaded_by_the_server_raises_alert_whoever_changed_it(
     )
     async with trio.open_nursery() as nursery:
         nursery.start_soon(monitor.run, recorder)
-        monitor.expect(ZONE, 8, 60.0)
-        monitor.expect("good.example", 7, 0.0)
-        monitor.expect("late.example", 8, 0.0)  # its reload is still to be made
+        monitor.expect_serial(ZONE, 8, 60.0)
+        monitor.expect_serial("good.example", 7, 0.0)
+        monitor.expect_serial("late.example", 8, 0.0)  # its reload is still to be made
         await trio.sleep(60)
         assert recorder.alerts == {}
         await trio.sleep(10)
@@ -207,7 +207,7 @@ async def test_file_not_loaded_by_the_server_raises_alert_whoever_changed_it(
         await trio.sleep(40)
         assert recorder.alerts == {}
         queries_before = servers.query_count
-        monitor.expect(ZONE, 8, 0.0)
+        monitor.expect_serial(ZONE, 8, 0.0)
         await trio.sleep(100)
         assert servers.query_count == queries_before  # that version was seen already
         nursery.cancel_scope.cancel()
@@ -230,7 +230,7 @@ async def test_alert_clears_when_the_zone_is_no_longer_managed(
     )
     async with trio.open_nursery() as nursery:
         nursery.start_soon(monitor.run, recorder)
-        monitor.expect(ZONE, 7, 0.0)
+        monitor.expect_serial(ZONE, 7, 0.0)
         await trio.sleep(30)
         assert set(recorder.alerts) == {("old-zone-served", ZONE)}
         if removed_part == "file":

@@ -23,7 +23,7 @@ from dnslb.sources.etcd.client import NO_LOGIN, EtcdHttp, EtcdResponseTooLarge, 
 from dnslb.sources.etcd.codec import KeyReading, KeyVersion
 from dnslb.sources.etcd.source import OMITTED_KIND, EtcdMonitorList
 from tests.sources.etcd.sample_data import OWN_MONITORS, REAUTHENTICATION_ERRORS, monitor_list
-from tests.sources.statuses import HTTP, READY
+from tests.sources.statuses import HTTP_MONITOR, READY_MONITOR
 
 URL = "http://192.0.2.53:2379"
 V2_HEADERS = {"x-etcd-index": "9", "x-etcd-cluster-id": "c"}
@@ -153,15 +153,15 @@ class OversizedValueStore:
     ``valid_at_read``."""
 
     def __init__(self, valid_at_read: int = 0) -> None:
-        self.full_readings = 0
+        self.full_read_count = 0
         self._valid_at_read = valid_at_read
 
     def __call__(self, method: str, path: str, content: bytes | None) -> ClientResponse:
         request = json.loads(content or b"")
         kv = {"key": request["key"], "mod_revision": "3"}
         if not request["keys_only"]:
-            self.full_readings += 1
-            if self.full_readings != self._valid_at_read:
+            self.full_read_count += 1
+            if self.full_read_count != self._valid_at_read:
                 raise EtcdResponseTooLarge("too large", {})
             kv["value"] = b64encode(b"fine").decode()
         body = {"header": {"cluster_id": "7", "revision": "9"}, "kvs": [kv], "count": "1"}
@@ -311,7 +311,7 @@ async def test_monitor_list_above_etcd_size_limit_is_not_sent(
 ) -> None:
     alerts = ActiveAlerts(float, lambda: None)
     etcd_list = EtcdMonitorList(FakeClock(), alerts, "warning")
-    await etcd_list.set_wanted(OWN_MONITORS)
+    await etcd_list.set_desired(OWN_MONITORS)
     http = ScriptedEtcdHttp(lambda method, path, content: v2_value("another"))
     etcd_list.connect(EtcdV2(as_http(http), NO_LOGIN), URL)
     assert await etcd_list.prepare(OWN_MONITORS) is not None
@@ -326,8 +326,8 @@ async def test_omitted_monitors_alert_has_configured_severity(
 ) -> None:
     alerts = ActiveAlerts(float, lambda: None)
     etcd_list = EtcdMonitorList(FakeClock(), alerts, severity)
-    await etcd_list.set_wanted(monitor_list(HTTP.url, READY.url))
+    await etcd_list.set_desired(monitor_list(HTTP_MONITOR.url, READY_MONITOR.url))
     alert = alerts._alerts[OMITTED_KIND, "monitors"]
     assert alert.severity == severity
-    assert READY.url in alert.sentence
-    assert HTTP.url not in alert.sentence
+    assert READY_MONITOR.url in alert.sentence
+    assert HTTP_MONITOR.url not in alert.sentence

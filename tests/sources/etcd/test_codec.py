@@ -24,10 +24,10 @@ from dnslb.sources.etcd.codec import (
     v3_compare_and_put,
     v3_reading,
     v3_refusal,
+    v3_revision,
     v3_token,
-    v3_watch,
+    v3_watch_body,
     v3_watch_message,
-    v3_written,
 )
 from tests.sources.etcd.sample_data import REAUTHENTICATION_ERRORS
 
@@ -35,7 +35,7 @@ V2_HEADERS = {"x-etcd-index": "9", "x-etcd-cluster-id": "c"}
 HEADER = {"cluster_id": "77", "member_id": "1", "revision": "9", "raft_term": "2"}
 
 # Of etcd's api/v3rpc/rpctypes/error.go.
-AUTH_OFF = "etcdserver: authentication is not enabled"
+AUTH_DISABLED_ERROR = "etcdserver: authentication is not enabled"
 
 
 def v2_response(body: object, status: int = 200, **headers: str) -> ClientResponse:
@@ -166,13 +166,13 @@ class TestV3:
         ):
             (compare,) = json.loads(v3_compare_and_put(old_version, b"y"))["compare"]
             assert compare["mod_revision"] == revision
-        assert v3_written(v3_response(header=HEADER, succeeded=True)) == 9
+        assert v3_revision(v3_response(header=HEADER, succeeded=True)) == 9
         with pytest.raises(CompareFailed):
-            v3_written(v3_response(header=HEADER))
+            v3_revision(v3_response(header=HEADER))
 
     def test_watch_request_creates_one_watch_per_key(self) -> None:
         requests = [
-            json.loads(line)["create_request"] for line in v3_watch(["a", "b"]).splitlines()
+            json.loads(line)["create_request"] for line in v3_watch_body(["a", "b"]).splitlines()
         ]
         assert [request["key"] for request in requests] == [b64("a"), b64("b")]
 
@@ -215,7 +215,7 @@ class TestV3:
 
     def test_token_invalid_as_header_value_is_rejected(self) -> None:
         assert v3_token(v3_response(token="abc.7")) == "abc.7"
-        assert v3_token(v3_response(412, error=AUTH_OFF, code=9)) == ""
+        assert v3_token(v3_response(412, error=AUTH_DISABLED_ERROR, code=9)) == ""
         for token in ("a\r\nX: y", "ä", "x" * 5000):
             with pytest.raises(SourceError):
                 v3_token(v3_response(token=token))

@@ -50,7 +50,7 @@ def serve(nursery: trio.Nursery) -> Serve:
 @pytest.fixture
 async def http() -> AsyncIterator[EtcdHttp]:
     etcd_http = EtcdHttp(("http://127.0.0.1:1",), TlsFiles())
-    await etcd_http.refresh()
+    await etcd_http.reload_certificates()
     yield etcd_http
     await etcd_http.aclose()
 
@@ -75,7 +75,7 @@ async def test_environment_proxy_is_not_used(
     monkeypatch.delenv("NO_PROXY", raising=False)
     monkeypatch.delenv("no_proxy", raising=False)
     await http.aclose()
-    await http.refresh()
+    await http.reload_certificates()
     await http.call(server.url, "GET", "/v2/keys/ams", headers=SECRET)
     assert len(server.requests) == 1
     assert proxy.requests == []

@@ -8,7 +8,7 @@ from trio.testing import MockClock
 from dnslb.daemon.alerting.registry import ActiveAlerts
 from dnslb.net.clock import FakeClock
 from dnslb.sources.etcd.codec import KeyVersion
-from dnslb.sources.etcd.source import POSITION_SETTLES_S, EtcdMonitorList
+from dnslb.sources.etcd.source import LIST_PROPAGATION_S, EtcdMonitorList
 from tests.sources.etcd.sample_data import OWN_MONITORS, monitor_list
 
 BODY = b'["http://192.0.2.1:80","tcp://192.0.2.1:80"]'
@@ -20,7 +20,7 @@ async def make_etcd_list() -> EtcdMonitorList:
     etcd_list = EtcdMonitorList(
         clock, ActiveAlerts(lambda: clock.now().wall, lambda: None), "warning"
     )
-    await etcd_list.set_wanted(OWN_MONITORS)
+    await etcd_list.set_desired(OWN_MONITORS)
     return etcd_list
 
 
@@ -28,10 +28,10 @@ async def test_positions_are_trusted_after_list_is_stable_for_settle_time(
     autojump_clock: MockClock,
 ) -> None:
     etcd_list = await make_etcd_list()
-    await trio.sleep(POSITION_SETTLES_S * 2)
+    await trio.sleep(LIST_PROPAGATION_S * 2)
     assert not etcd_list.wire_monitors()[1], "nobody has seen yet what stands there"
     etcd_list.set_stored(KeyVersion("monitors", BODY, 1))
-    await trio.sleep(POSITION_SETTLES_S - 1)
+    await trio.sleep(LIST_PROPAGATION_S - 1)
     etcd_list.set_stored(KeyVersion("monitors", BODY, 1))
     assert not etcd_list.wire_monitors()[1]
     await trio.sleep(1)
@@ -41,12 +41,12 @@ async def test_positions_are_trusted_after_list_is_stable_for_settle_time(
 async def test_intervening_list_restarts_settle_time(autojump_clock: MockClock) -> None:
     etcd_list = await make_etcd_list()
     etcd_list.set_stored(KeyVersion("monitors", BODY, 1))
-    await trio.sleep(POSITION_SETTLES_S)
+    await trio.sleep(LIST_PROPAGATION_S)
     assert etcd_list.wire_monitors()[1]
     etcd_list.set_stored(KeyVersion("monitors", REORDERED_BODY, 2))
     assert not etcd_list.wire_monitors()[1]
     etcd_list.set_stored(KeyVersion("monitors", BODY, 3))
-    await trio.sleep(POSITION_SETTLES_S - 1)
+    await trio.sleep(LIST_PROPAGATION_S - 1)
     assert not etcd_list.wire_monitors()[1]
     await trio.sleep(1)
     assert etcd_list.wire_monitors()[1]
@@ -55,9 +55,9 @@ async def test_intervening_list_restarts_settle_time(autojump_clock: MockClock) 
 async def test_reload_restarts_settle_time(autojump_clock: MockClock) -> None:
     etcd_list = await make_etcd_list()
     etcd_list.set_stored(KeyVersion("monitors", BODY, 1))
-    await trio.sleep(POSITION_SETTLES_S)
+    await trio.sleep(LIST_PROPAGATION_S)
     new_monitors = monitor_list("http://192.0.2.2:80", "tcp://192.0.2.2:80")
-    await etcd_list.set_wanted(new_monitors)
+    await etcd_list.set_desired(new_monitors)
     wire, is_trusted = etcd_list.wire_monitors()
     assert wire.monitors == new_monitors
     assert not is_trusted

@@ -21,7 +21,7 @@ from dnslb.sources.etcd.client import EtcdHttp
 from dnslb.sources.etcd.codec import KeyReading, KeyVersion
 from dnslb.sources.etcd.source import (
     FRESH_S_MAX,
-    QUIET_S_MAX,
+    KEY_IDLE_S_MAX,
     WATCH_LAG_S_MAX,
     AgentKeyReader,
     EtcdSource,
@@ -233,7 +233,7 @@ class SourceHarness:
             await trio.lowlevel.checkpoint()
 
         # In a thread, for which the clock of a test does not wait.
-        await self.source._monitor_list.set_wanted(MONITOR_LIST)
+        await self.source._monitor_list.set_desired(MONITOR_LIST)
         self.start_mono = trio.current_time()
         with trio.move_on_after(seconds):
             async with trio.open_nursery() as nursery:
@@ -248,13 +248,13 @@ async def test_watched_change_is_delivered_as_fresh_without_a_read(
     store.report(True, False)
 
     async def scenario() -> None:
-        await trio.sleep(QUIET_S_MAX - 5)
+        await trio.sleep(KEY_IDLE_S_MAX - 5)
         for b_is_up in (True, False):
             store.report(True, b_is_up)
             await trio.sleep(1)
 
     harness = SourceHarness(store)
-    await harness.run(scenario, QUIET_S_MAX)
+    await harness.run(scenario, KEY_IDLE_S_MAX)
     stored_report, *live_reports = harness.reports
     assert stored_report.stored
     assert [(report.stored, report.age_s, report.votes) for report in live_reports] == [
@@ -300,12 +300,12 @@ async def test_watch_that_delivers_no_changes_raises_alert(
         store.report(False, False)
 
     harness = SourceHarness(store)
-    await harness.run(scenario, QUIET_S_MAX + 1)
+    await harness.run(scenario, KEY_IDLE_S_MAX + 1)
     (report,) = harness.reports
     assert report.stored
     assert harness.source.counters["failures"] == 0
     harness = SourceHarness(store)
-    await harness.run(scenario, QUIET_S_MAX + WATCH_LAG_S_MAX + 1)
+    await harness.run(scenario, KEY_IDLE_S_MAX + WATCH_LAG_S_MAX + 1)
     (alert,) = harness.alerts._alerts.values()
     assert "the watch did not report the change" in alert.sentence
 

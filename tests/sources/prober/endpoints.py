@@ -15,7 +15,7 @@ Serve = Callable[[trio.abc.Stream], Awaitable[None]]
 
 
 @contextlib.asynccontextmanager
-async def serving(serve: Serve, context: ssl.SSLContext | None = None) -> AsyncIterator[int]:
+async def run_endpoint(serve: Serve, context: ssl.SSLContext | None = None) -> AsyncIterator[int]:
     """The port of an endpoint that treats each connection with ``serve``."""
 
     async def handle_connection(stream: trio.SocketStream) -> None:

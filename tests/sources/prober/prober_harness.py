@@ -20,10 +20,10 @@ from dnslb.sources.prober.result import SUCCESS, CheckResult, RunningCheck
 from dnslb.sources.prober.scheduling.probe import Check
 
 REFUSED = CheckResult(False, decode_reason("connection refused"))
-HANGS = None
+NO_RESPONSE = None
 
 
-def tcp(index: int, **options: float) -> Monitor:
+def tcp_monitor(index: int, **options: float) -> Monitor:
     host = f"192.0.{index >> 8}.{index & 255}"
     return Monitor("tcp", host, 80, **options)  # type: ignore[arg-type]
 
@@ -35,7 +35,7 @@ class ProberHarness:
         self.monitors = Watchable(MonitorList(monitors))
         self.results: dict[Monitor, CheckResult | None] = {}
         self.duration_s = 0.0
-        self.starts: list[tuple[float, Monitor]] = []
+        self.check_starts: list[tuple[float, Monitor]] = []
         self.cancel_count = 0
         self.reports: list[Report] = []
         self.report_event = trio.Event()
@@ -106,7 +106,7 @@ class FakeChecks:
     def start(
         self, key: Check, monitor: Monitor, names: Collection[str] = ()
     ) -> RunningCheck | CheckResult:
-        self._harness.starts.append((trio.current_time(), monitor))
+        self._harness.check_starts.append((trio.current_time(), monitor))
         result = self._harness.results.get(monitor, SUCCESS)
         if result is not None and self._harness.duration_s == 0:
             return result

@@ -50,7 +50,7 @@ class ScheduleSim:
         self.now = start_at
         self.connects = connects
         self.schedule = Schedule(concurrency)
-        self.starts: dict[Monitor, list[float]] = {}
+        self.start_times: dict[Monitor, list[float]] = {}
         self.reports: list[tuple[float, bytes, bool]] = []
         self.handles: list[FakeRunningCheck] = []
         self._responder = responder
@@ -60,7 +60,7 @@ class ScheduleSim:
         self._record_report()
 
     def run_until(self, end: float) -> None:
-        while (due_at := self._next_at()) <= end:
+        while (due_at := self._next_event_at()) <= end:
             self.now = max(self.now, due_at)
             self.step()
         self.now = end
@@ -83,7 +83,7 @@ class ScheduleSim:
         return self.schedule.report.is_complete
 
     def _start(self, check: Check) -> None:
-        self.starts.setdefault(check.probe.monitor, []).append(self.now)
+        self.start_times.setdefault(check.probe.monitor, []).append(self.now)
         outcome = self._responder(check.probe.monitor, self.now)
         handle = FakeRunningCheck(self.connects)
         self.handles.append(handle)
@@ -98,7 +98,7 @@ class ScheduleSim:
                 self._completions, (ends_at, next(self._sequence), check, outcome[0], handle)
             )
 
-    def _next_at(self) -> float:
+    def _next_event_at(self) -> float:
         completion_at = self._completions[0][0] if self._completions else float("inf")
         return min(self.schedule.next_at(), completion_at)
 

@@ -65,19 +65,19 @@ async def collect_results(checker: CheckRunner[str], count: int) -> dict[str, Ch
     return results
 
 
-def descriptors() -> set[str]:
+def open_fds() -> set[str]:
     return set(os.listdir("/proc/self/fd"))
 
 
 async def test_tcp_checks_are_collected_by_key() -> None:
     with endpoints.listening_port() as port, endpoints.refusing_port() as closed_port:
         async with open_runner() as (checker, _):
-            fds_before = descriptors()
+            fds_before = open_fds()
             for i in range(10):
                 checker.start(f"good {i}", monitor("tcp", port))
                 checker.start(f"bad {i}", monitor("tcp", closed_port))
             results = await collect_results(checker, 20)
-            assert descriptors() == fds_before
+            assert open_fds() == fds_before
     assert {key.partition(" ")[0]: result.message for key, result in results.items()} == {
         "good": "success",
         "bad": "connection refused",
@@ -87,7 +87,7 @@ async def test_tcp_checks_are_collected_by_key() -> None:
 
 async def test_http_checks_are_collected_by_key() -> None:
     async with (
-        endpoints.serving(endpoints.responder(OK_RESPONSE)) as port,
+        endpoints.run_endpoint(endpoints.responder(OK_RESPONSE)) as port,
         open_runner() as (checker, _),
     ):
         for i in range(5):
@@ -101,7 +101,7 @@ async def test_http_checks_are_collected_by_key() -> None:
 
 async def test_passing_http_check_is_repeated_once_while_its_connection_is_kept() -> None:
     async with (
-        endpoints.serving(endpoints.responder(OK_RESPONSE)) as port,
+        endpoints.run_endpoint(endpoints.responder(OK_RESPONSE)) as port,
         open_runner() as (checker, _),
     ):
         results: list[tuple[str, CheckResult | None]] = []
@@ -115,7 +115,7 @@ async def test_passing_http_check_is_repeated_once_while_its_connection_is_kept(
 
 
 async def test_checks_that_are_redirected_wake_their_collector() -> None:
-    server = endpoints.serving(endpoints.responder(REDIRECT))
+    server = endpoints.run_endpoint(endpoints.responder(REDIRECT))
     async with server as port, open_runner() as (checker, waker):
         checker.start("a", monitor("http", port))
         await wait_for_wake(checker, waker)
@@ -133,10 +133,10 @@ async def test_redirects_to_https_load_the_cas_in_a_thread_until_that_succeeds(
         threads.append(threading.current_thread())
         return unreadable if len(threads) == 1 else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 
-    monkeypatch.setattr(TrustStore, "_build", build)
+    monkeypatch.setattr(TrustStore, "_build_context", build)
     with endpoints.refusing_port() as closed:
         redirect = REDIRECT.replace(b"/again", b"https://127.0.0.1:%d/" % closed)
-        serving = endpoints.serving(endpoints.responder(redirect))
+        serving = endpoints.run_endpoint(endpoints.responder(redirect))
         async with serving as port, open_runner() as (checker, waker):
             for expected in (None, False, False):
                 waker.woken = trio.Event()
@@ -173,23 +173,23 @@ async def test_protocol_none_passes_immediately() -> None:
 async def test_cancelled_tcp_check_yields_no_result() -> None:
     with endpoints.listening_port() as port:
         async with open_runner() as (checker, _):
-            fds_before = descriptors()
+            fds_before = open_fds()
             handle = checker.start("a", monitor("tcp", port))
             assert not isinstance(handle, CheckResult)
             await checker.wait()
             handle.cancel()
             handle.cancel()
             assert checker.collect() == []
-            assert descriptors() == fds_before
+            assert open_fds() == fds_before
 
 
 async def test_check_completes_while_forked_child_holds_its_socket() -> None:
     """Between fork and exec a child process has a copy of each descriptor."""
     with endpoints.listening_port() as port:
         async with open_runner() as (checker, _):
-            fds_before = sockets()
+            fds_before = socket_fds()
             handle = checker.start("cancelled", monitor("tcp", port))
-            (new_fd,) = sockets() - fds_before
+            (new_fd,) = socket_fds() - fds_before
             duplicate_fd = os.dup(new_fd)
             assert not isinstance(handle, CheckResult)
             handle.cancel()
@@ -199,10 +199,10 @@ async def test_check_completes_while_forked_child_holds_its_socket() -> None:
             os.close(duplicate_fd)
 
 
-def sockets() -> set[int]:
+def socket_fds() -> set[int]:
     """The descriptors of those that are open."""
     fds = set()
-    for descriptor in descriptors():
+    for descriptor in open_fds():
         with contextlib.suppress(OSError):  # that of the directory itself
             if os.readlink(f"/proc/self/fd/{descriptor}").startswith("socket:"):
                 fds.add(int(descriptor))
@@ -210,33 +210,33 @@ def sockets() -> set[int]:
 
 
 async def test_cancelled_http_check_yields_no_result() -> None:
-    async with endpoints.serving(endpoints.responder(REDIRECT)) as port:
+    async with endpoints.run_endpoint(endpoints.responder(REDIRECT)) as port:
         async with open_runner() as (checker, waker):
-            fds_before = descriptors()
+            fds_before = open_fds()
             handles = [checker.start("early", monitor("http", port))]
             handles.append(checker.start("late", monitor("http", port)))
-            cancel(handles.pop(0))
+            cancel_twice(handles.pop(0))
             await wait_for_wake(checker, waker)
-            cancel(handles.pop())
+            cancel_twice(handles.pop())
             assert checker.collect() == []
-            assert descriptors() == fds_before
-        assert checker.ended == []
+            assert open_fds() == fds_before
+        assert checker.ended_checks == []
 
 
 async def test_http_check_is_cancelled_while_it_waits_for_a_response() -> None:
     requests: list[bytes] = []
-    server = endpoints.serving(endpoints.responder(requests=requests))
+    server = endpoints.run_endpoint(endpoints.responder(requests=requests))
     async with server as port, open_runner() as (checker, _):
         handle = checker.start("a", monitor("http", port))
         with trio.fail_after(WAIT_TIMEOUT_S):
             while not requests:
                 assert checker.collect() == []
                 await trio.lowlevel.checkpoint()
-        cancel(handle)
+        cancel_twice(handle)
         assert checker.collect() == []
 
 
-def cancel(handle: RunningCheck | CheckResult) -> None:
+def cancel_twice(handle: RunningCheck | CheckResult) -> None:
     """Cancel twice, which must be the same as once."""
     assert not isinstance(handle, CheckResult)
     handle.cancel()
@@ -245,12 +245,12 @@ def cancel(handle: RunningCheck | CheckResult) -> None:
 
 async def test_nothing_is_left_open_at_the_end() -> None:
     with endpoints.timeout_port() as port:
-        fds_before = descriptors()
+        fds_before = open_fds()
         async with open_runner() as (checker, _):
             for i in range(5):
                 checker.start(str(i), monitor("tcp", port))
-            assert len(descriptors()) > len(fds_before)
-        assert descriptors() == fds_before
+            assert len(open_fds()) > len(fds_before)
+        assert open_fds() == fds_before
 
 
 async def test_full_epoll_set_yields_unknown_instead_of_down(
@@ -262,13 +262,13 @@ async def test_full_epoll_set_yields_unknown_instead_of_down(
 
     with endpoints.listening_port() as port:
         async with open_runner() as (checker, _):
-            fds_before = descriptors()
+            fds_before = open_fds()
             with monkeypatch.context() as patch:
                 patch.setattr(checker, "epoll", FullEpoll())
                 result = checker.start("a", monitor("tcp", port))
             assert isinstance(result, CheckResult)
             assert result.healthy is None
-            assert descriptors() == fds_before
+            assert open_fds() == fds_before
 
 
 async def test_epoll_creation_failure_raises_local_error(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -297,7 +297,7 @@ async def test_a_whole_check_is_bounded_by_its_time_out(
 async def test_endpoint_that_accepts_and_hangs_times_out(
     protocol: str, autojump_clock: MockClock
 ) -> None:
-    async with endpoints.serving(endpoints.hang) as port:
+    async with endpoints.run_endpoint(endpoints.hang) as port:
         result = await check_once(
             monitor(protocol, port, timeout_s=2.0), CheckContext(TrustStore())
         )
@@ -314,13 +314,13 @@ async def test_an_endpoint_that_trickles_cannot_outlast_the_time_out(
             await stream.send_all(b"X: y\r\n")
             await trio.sleep(0.1)
 
-    async with endpoints.serving(trickle) as port:
+    async with endpoints.run_endpoint(trickle) as port:
         result = await check_once(monitor("http", port, timeout_s=1.0), CheckContext(TrustStore()))
     assert outcome(result) == (False, "timed out after 1 s")
 
 
 async def test_check_once_passes_for_tcp_http_and_none() -> None:
-    async with endpoints.serving(endpoints.responder(OK_RESPONSE)) as port:
+    async with endpoints.run_endpoint(endpoints.responder(OK_RESPONSE)) as port:
         for protocol in ("tcp", "http", "none"):
             result = await check_once(monitor(protocol, port), CheckContext(TrustStore()))
             assert result.healthy

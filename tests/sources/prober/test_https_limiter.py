@@ -9,7 +9,7 @@ from trio.testing import MockClock
 from dnslb.sources.prober.https_limiter import CONCURRENCY_MIN, HandshakeLimiter, HostPort
 
 TIMEOUT_S = 1.0
-CLIENTS = 2000
+CLIENT_COUNT = 2000
 ADDRESS = ("192.0.2.1", 443)
 
 
@@ -30,12 +30,12 @@ class Server:
 async def request_forever(limiter: HandshakeLimiter, server: Server) -> None:
     while True:
         owner = object()
-        request = await limiter.enter(owner, ADDRESS, TIMEOUT_S)
+        request = await limiter.admit(owner, ADDRESS, TIMEOUT_S)
         with trio.move_on_after(TIMEOUT_S) as scope:
             await server.respond()
         server.response_count += not scope.cancelled_caught
         server.late_count += scope.cancelled_caught
-        limiter.leave(owner, request, 0.0)
+        limiter.release(owner, request, 0.0)
 
 
 @pytest.mark.parametrize("rate", [80, 200, pytest.param(1000, marks=pytest.mark.long)])
@@ -45,7 +45,7 @@ async def test_pacing_prevents_timeouts_on_overloaded_server(
     """All at once would wait for 2 to 25 s, and time out."""
     limiter, server = HandshakeLimiter(), Server(1 / rate)
     async with trio.open_nursery() as nursery:
-        for _ in range(CLIENTS):
+        for _ in range(CLIENT_COUNT):
             nursery.start_soon(request_forever, limiter, server)
         await trio.sleep(10)
         nursery.cancel_scope.cancel()
@@ -59,18 +59,18 @@ async def test_high_latency_servers_are_requested_concurrently(autojump_clock: M
 
     async def send_request() -> None:
         nonlocal response_count
-        request = await limiter.enter(owner := object(), ADDRESS, TIMEOUT_S)
+        request = await limiter.admit(owner := object(), ADDRESS, TIMEOUT_S)
         await trio.sleep(0.3)
-        limiter.leave(owner, request, 0.0)
+        limiter.release(owner, request, 0.0)
         response_count += 1
 
     async with trio.open_nursery() as nursery:
-        for _ in range(CLIENTS):
+        for _ in range(CLIENT_COUNT):
             nursery.start_soon(send_request)
         await trio.sleep(0.1)
-        assert limiter.backlog == CLIENTS - CONCURRENCY_MIN
+        assert limiter.backlog == CLIENT_COUNT - CONCURRENCY_MIN
         await trio.sleep(4)
-        assert response_count == CLIENTS
+        assert response_count == CLIENT_COUNT
 
 
 async def test_endpoints_that_always_take_long_are_not_held_up(autojump_clock: MockClock) -> None:
@@ -79,9 +79,9 @@ async def test_endpoints_that_always_take_long_are_not_held_up(autojump_clock: M
     async def request_forever(address: HostPort) -> None:
         nonlocal response_count
         while True:
-            request = await limiter.enter(owner := object(), address, TIMEOUT_S)
+            request = await limiter.admit(owner := object(), address, TIMEOUT_S)
             await trio.sleep(0.6)
-            limiter.leave(owner, request, 0.0)
+            limiter.release(owner, request, 0.0)
             response_count += 1
 
     async with trio.open_nursery() as nursery:

@@ -31,8 +31,8 @@ from dnslb.sources.prober import graceful_close, idle_connections
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.idle_connections import (
     BACKOFF_S,
-    CLOSINGS_MAX,
     DROPPED_BYTES_MAX,
+    EARLY_CLOSES_MAX,
     SLOW_CHECK_S,
     SPARE_CONNECTIONS,
     TRIAL_S,
@@ -118,14 +118,14 @@ async def run_prober(
             nursery.cancel_scope.cancel()
 
 
-def http(port: int, **options: object) -> Monitor:
+def http_monitor(port: int, **options: object) -> Monitor:
     options = {"interval_s": NEVER_S, "timeout_s": 60.0, **options}
     return Monitor("http", "127.0.0.1", port, **options)  # type: ignore[arg-type]
 
 
 async def test_server_process_exit_is_detected_immediately() -> None:
     with process("ThreadingHTTPServer") as (server, port):
-        names = [http(port, host_header=f"{n}.example.org") for n in range(5)]
+        names = [http_monitor(port, host_header=f"{n}.example.org") for n in range(5)]
         async with run_prober(*names, Monitor("tcp", "127.0.0.1", port, interval_s=NEVER_S)) as run:
             await run.wait_votes(*[UP] * 6)
             await run.wait_idle_count(1)
@@ -147,7 +147,7 @@ async def test_tcp_connection_is_kept_open_if_hold_is_set() -> None:
 async def test_no_connection_is_kept_to_single_threaded_server() -> None:
     """It serves no other client while an idle connection is open."""
     with process("HTTPServer") as (_, port):
-        monitors = [http(port, fall=1, path=path) for path in ("/one", "/other")]
+        monitors = [http_monitor(port, fall=1, path=path) for path in ("/one", "/other")]
         async with run_prober(*monitors, timeout_s=SLOW_CHECK_S) as run:
             await run.wait_votes(UP, UP)
             await run.wait_idle_count(0)
@@ -194,7 +194,10 @@ OK_RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 async def test_graceful_restart_triggers_recheck_but_no_down_vote() -> None:
     server = Server(OK_RESPONSE)
     # With `fall=1`, no other check begins beside one that a busy machine makes slow.
-    async with endpoints.serving(server.serve) as port, run_prober(http(port, fall=1)) as run:
+    async with (
+        endpoints.run_endpoint(server.serve) as port,
+        run_prober(http_monitor(port, fall=1)) as run,
+    ):
         await run.wait_votes(UP)
         # The second check finds out whether others are served meanwhile, and replaces the first.
         await wait_until(lambda: len(server.requests) == 2 and [*server.open_streams] == [2])
@@ -209,10 +212,10 @@ async def test_a_gateway_that_drops_all_connections_costs_one_check_each() -> No
     server = Server(OK_RESPONSE)
     async with contextlib.AsyncExitStack() as stack:
         ports = [
-            await stack.enter_async_context(endpoints.serving(server.serve)) for _ in range(50)
+            await stack.enter_async_context(endpoints.run_endpoint(server.serve)) for _ in range(50)
         ]
         # With `fall=1`, no second check begins beside one that a busy machine makes slow.
-        monitors = [http(port, fall=1) for port in ports]
+        monitors = [http_monitor(port, fall=1) for port in ports]
         run = await stack.enter_async_context(run_prober(*monitors))
         await wait_until(lambda: run.prober.counts.passed == 100 and len(server.open_streams) == 50)
         for stream in [*server.open_streams.values()]:
@@ -223,7 +226,7 @@ async def test_a_gateway_that_drops_all_connections_costs_one_check_each() -> No
         assert DOWN not in b"".join(run.votes)
 
 
-class SmallServer(Server):
+class ConnectionLimitedServer(Server):
     """Disconnects clients beyond ``slots``, as Node does (server.maxConnections)."""
 
     def __init__(self, slots: int) -> None:
@@ -246,9 +249,11 @@ class SmallServer(Server):
 async def test_connection_is_not_kept_if_it_takes_last_server_slot(
     protocol: str, tmp_path: Path
 ) -> None:
-    server = SmallServer(1)
+    server = ConnectionLimitedServer(1)
     context, trust = make_tls(tmp_path)
-    async with endpoints.serving(server.serve, context if protocol == "https" else None) as port:
+    async with endpoints.run_endpoint(
+        server.serve, context if protocol == "https" else None
+    ) as port:
         monitor = Monitor(protocol, "127.0.0.1", port, interval_s=0.1, timeout_s=60.0, fall=1)
         async with run_prober(monitor, trust=trust) as run:
             await wait_until(lambda: server.refusals > 0)
@@ -265,8 +270,8 @@ async def test_connection_is_not_kept_if_it_takes_last_server_slot(
     ("slots", "is_kept"), [(SPARE_CONNECTIONS + 1, False), (SPARE_CONNECTIONS + 2, True)]
 )
 async def test_connection_is_kept_only_if_server_has_spare_slots(slots: int, is_kept: bool) -> None:
-    server = SmallServer(slots)
-    async with endpoints.serving(server.serve) as port, run_prober(http(port)) as run:
+    server = ConnectionLimitedServer(slots)
+    async with endpoints.run_endpoint(server.serve) as port, run_prober(http_monitor(port)) as run:
         await server.wait_requests(2)
         await wait_until(lambda: server.client_count == is_kept)
         assert run.prober.counts.idle_count == is_kept
@@ -284,7 +289,7 @@ async def test_idle_connection_does_not_block_graceful_server_shutdown() -> None
 
     async with trio.open_nursery() as clients:
         clients.start_soon(accept, clients)
-        monitor = http(listener.socket.getsockname()[1], interval_s=0.1)
+        monitor = http_monitor(listener.socket.getsockname()[1], interval_s=0.1)
         async with run_prober(monitor) as run:
             await run.wait_votes(UP)
             await run.wait_idle_count(1)
@@ -295,14 +300,14 @@ async def test_idle_connection_does_not_block_graceful_server_shutdown() -> None
 
 async def test_a_server_that_closes_idle_connections_is_recognised() -> None:
     server = Server(OK_RESPONSE, closes=True)
-    listener = endpoints.serving(server.serve)
-    async with listener as port, run_prober(http(port, interval_s=0.1)) as run:
+    listener = endpoints.run_endpoint(server.serve)
+    async with listener as port, run_prober(http_monitor(port, interval_s=0.1)) as run:
         await wait_until(
             lambda: bool(server.requests) and b"Connection: close" in server.requests[-1]
         )
         assert DOWN not in b"".join(run.votes)
     keep_alives = [request for request in server.requests if b"Connection: keep-alive" in request]
-    assert len(keep_alives) <= CLOSINGS_MAX + 1
+    assert len(keep_alives) <= EARLY_CLOSES_MAX + 1
 
 
 @pytest.mark.parametrize("protocol", ["http", "https"])
@@ -323,7 +328,7 @@ async def test_server_can_finish_response_after_check_is_decided(
         response_sent.set()
 
     context, trust = make_tls(tmp_path)
-    async with endpoints.serving(serve, context if protocol == "https" else None) as port:
+    async with endpoints.run_endpoint(serve, context if protocol == "https" else None) as port:
         monitor = Monitor(protocol, "127.0.0.1", port, interval_s=NEVER_S, hold=False)
         async with run_prober(monitor, trust=trust) as run:
             with trio.fail_after(TEST_S):
@@ -357,7 +362,7 @@ async def test_response_determines_whether_connection_is_kept(
     response: bytes, is_kept: bool
 ) -> None:
     server = Server(response)
-    async with endpoints.serving(server.serve) as port, run_prober(http(port)) as run:
+    async with endpoints.run_endpoint(server.serve) as port, run_prober(http_monitor(port)) as run:
         await run.wait_votes(UP)
         if is_kept:
             await run.wait_idle_count(1)
@@ -369,7 +374,7 @@ async def test_response_determines_whether_connection_is_kept(
 async def test_https_connection_is_kept_open(tmp_path: Path) -> None:
     context, trust = make_tls(tmp_path)
     server = Server(OK_RESPONSE)
-    async with endpoints.serving(server.serve, context) as port:
+    async with endpoints.run_endpoint(server.serve, context) as port:
         monitor = Monitor("https", "127.0.0.1", port, interval_s=NEVER_S)
         async with run_prober(monitor, trust=trust) as run:
             await run.wait_votes(UP)
@@ -430,9 +435,9 @@ def pool(monkeypatch: pytest.MonkeyPatch) -> Iterator[IdlePoolHarness]:
 
 
 def test_the_next_check_replaces_the_connection(pool: IdlePoolHarness) -> None:
-    first_socket = pool.check(http(80))
+    first_socket = pool.check(http_monitor(80))
     pool.now = 1.0
-    second_socket = pool.check(http(80))
+    second_socket = pool.check(http_monitor(80))
     assert first_socket is not None
     assert second_socket is not None
     assert first_socket.recv(1) == b""
@@ -444,7 +449,7 @@ def test_the_next_check_replaces_the_connection(pool: IdlePoolHarness) -> None:
 
 
 def test_checks_of_same_address_and_port_share_one_idle_connection(pool: IdlePoolHarness) -> None:
-    monitor = http(80, interval_s=1.0)
+    monitor = http_monitor(80, interval_s=1.0)
     assert pool.check(monitor, "a")
     assert pool.check(monitor, "b") is None
     pool.now = 0.9
@@ -452,36 +457,39 @@ def test_checks_of_same_address_and_port_share_one_idle_connection(pool: IdlePoo
     pool.now = 1.1  # "a" is not checked any more
     assert pool.check(monitor, "b")
     assert len(pool.connections) == 1
-    assert pool.check(http(81), "c")
+    assert pool.check(http_monitor(81), "c")
     pool.connections.retain({("127.0.0.1", 81)}, lambda key: True)
     assert len(pool.connections) == 1
 
 
 def test_reload_closes_idle_connection_of_changed_check(pool: IdlePoolHarness) -> None:
     """No check would react to its closing, and `hold` may be off now."""
-    changed_socket, kept_socket = pool.check(http(80), "old"), pool.check(http(81), "same")
+    changed_socket, kept_socket = (
+        pool.check(http_monitor(80), "old"),
+        pool.check(http_monitor(81), "same"),
+    )
     assert changed_socket is not None
     assert kept_socket is not None
     pool.connections.retain({("127.0.0.1", 80), ("127.0.0.1", 81)}, lambda key: key != "old")
     assert changed_socket.recv(1) == b""
     assert len(pool.connections) == 1
-    assert pool.check(http(80), "new")
+    assert pool.check(http_monitor(80), "new")
 
 
 def test_number_of_idle_connections_is_limited(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     with contextlib.closing(IdlePoolHarness(monkeypatch, count_max=3)) as pool:
-        held_ports = [port for port in range(1, 10) if pool.check(http(port))]
+        held_ports = [port for port in range(1, 10) if pool.check(http_monitor(port))]
         assert held_ports == [1, 2, 3]
         assert [record.args for record in caplog.records] == [(3,)]
-        assert pool.check(http(2))
+        assert pool.check(http_monitor(2))
 
 
 def test_backoff_grows_while_healthy_server_closes_idle_connections(pool: IdlePoolHarness) -> None:
     attempt_times = []
     while pool.now < 50_000:
-        if peer_socket := pool.check(http(80)):
+        if peer_socket := pool.check(http_monitor(80)):
             attempt_times.append(pool.now)
             peer_socket.close()
             assert pool.poll() == ["a"]
@@ -493,16 +501,16 @@ def test_backoff_grows_while_healthy_server_closes_idle_connections(pool: IdlePo
 
 def test_connection_is_kept_again_after_server_recovers(pool: IdlePoolHarness) -> None:
     for _ in range(10):
-        peer_socket = pool.check(http(80))
+        peer_socket = pool.check(http_monitor(80))
         assert peer_socket is not None
         peer_socket.close()
         assert pool.poll() == ["a"]
-        pool.check(http(80), healthy=False)
+        pool.check(http_monitor(80), healthy=False)
         pool.now += 1
 
 
 def test_data_on_idle_connection_is_discarded_up_to_a_limit(pool: IdlePoolHarness) -> None:
-    peer_socket = pool.check(http(80))
+    peer_socket = pool.check(http_monitor(80))
     assert peer_socket is not None
     peer_socket.setblocking(False)
     peer_socket.sendall(b"x" * 10_000)
@@ -519,7 +527,7 @@ def test_data_on_idle_connection_is_discarded_up_to_a_limit(pool: IdlePoolHarnes
 
 
 def test_idle_connection_is_closed_to_unblock_waiting_check(pool: IdlePoolHarness) -> None:
-    monitor = http(80)
+    monitor = http_monitor(80)
     peer_socket = pool.check(monitor)
     assert peer_socket is not None
     attempt = pool.connections.begin("b", monitor, 80)
@@ -536,7 +544,7 @@ def test_idle_connection_is_closed_to_unblock_waiting_check(pool: IdlePoolHarnes
 
 def test_connection_is_kept_to_occasionally_slow_server(pool: IdlePoolHarness) -> None:
     """Several monitors check it, and it has served others while an idle connection was open."""
-    monitor, held_s = http(80, interval_s=1.0), 0
+    monitor, held_s = http_monitor(80, interval_s=1.0), 0
     for second in range(1000):
         pool.now = float(second)
         if second % 50 == 49:
@@ -552,7 +560,7 @@ def test_connection_is_kept_to_occasionally_slow_server(pool: IdlePoolHarness) -
 
 def test_no_connection_is_kept_to_server_with_all_slots_busy(pool: IdlePoolHarness) -> None:
     """It has several, but all are taken now."""
-    monitor = http(80, interval_s=1.0)
+    monitor = http_monitor(80, interval_s=1.0)
     for second in range(10):
         pool.now = float(second)
         pool.check(monitor)
@@ -569,7 +577,7 @@ def test_no_connection_is_kept_to_server_with_all_slots_busy(pool: IdlePoolHarne
 def test_simultaneously_waiting_checks_do_not_prove_server_concurrency(
     pool: IdlePoolHarness,
 ) -> None:
-    monitor = http(80)
+    monitor = http_monitor(80)
     assert pool.check(monitor)
     attempts = [pool.connections.begin(key, monitor, 80) for key in "ab"]
     pool.run(2 * SLOW_CHECK_S)
@@ -584,19 +592,19 @@ def test_simultaneously_waiting_checks_do_not_prove_server_concurrency(
 
 
 def test_failure_counts_only_if_no_idle_connection_was_open(pool: IdlePoolHarness) -> None:
-    monitor = http(80)
+    monitor = http_monitor(80)
     peer_socket = pool.check(monitor)
     assert peer_socket is not None
-    other_attempt = pool.connections.begin("b", http(80, path="/b"), 80)
+    other_attempt = pool.connections.begin("b", http_monitor(80, path="/b"), 80)
     assert pool.connections.end(pool.connections.begin("a", monitor, 80), healthy=False)
     assert peer_socket.recv(1) == b""
     assert pool.connections.end(other_attempt, healthy=False), "it began beside the same connection"
-    assert pool.check(http(80, path="/c")) is None, "the repeated check must be alone"
+    assert pool.check(http_monitor(80, path="/c")) is None, "the repeated check must be alone"
     assert not pool.connections.end(pool.connections.begin("a", monitor, 80), healthy=False)
 
 
 def test_refusal_caused_by_idle_connection_suspends_keeping_one(pool: IdlePoolHarness) -> None:
-    monitor = http(80)
+    monitor = http_monitor(80)
     for _ in range(20):
         assert pool.check(monitor)
         pool.now += 1
@@ -611,7 +619,7 @@ def test_refusal_caused_by_idle_connection_suspends_keeping_one(pool: IdlePoolHa
 def test_always_failing_monitor_does_not_close_shared_idle_connection(
     pool: IdlePoolHarness,
 ) -> None:
-    monitor, failing_monitor = http(80), http(80, path="/404")
+    monitor, failing_monitor = http_monitor(80), http_monitor(80, path="/404")
     pool.check(failing_monitor, "b", healthy=False)
     assert pool.check(monitor)
     for _ in range(10):
@@ -624,7 +632,7 @@ def test_always_failing_monitor_does_not_close_shared_idle_connection(
 
 def test_backoff_grows_when_second_check_is_cancelled(pool: IdlePoolHarness) -> None:
     """It started while the first one waited, whose response decides for both."""
-    monitor, attempt_times = http(80), []
+    monitor, attempt_times = http_monitor(80), []
     while pool.now < 50_000:
         if pool.check(monitor):
             attempt_times.append(pool.now)
@@ -639,7 +647,7 @@ def test_backoff_grows_when_second_check_is_cancelled(pool: IdlePoolHarness) -> 
 
 
 def test_local_stall_does_not_close_idle_connection(pool: IdlePoolHarness) -> None:
-    monitor = http(80)
+    monitor = http_monitor(80)
     assert pool.check(monitor)
     pool.connections.close_blocking_connections()
     attempt = pool.connections.begin("a", monitor, 80)
@@ -652,7 +660,7 @@ def test_local_stall_does_not_close_idle_connection(pool: IdlePoolHarness) -> No
 
 
 def test_local_stall_does_not_prove_that_server_has_spare_slots(pool: IdlePoolHarness) -> None:
-    monitor = http(80)
+    monitor = http_monitor(80)
     assert pool.check(monitor)
     pool.connections.close_blocking_connections()
     attempt = pool.connections.begin("a", monitor, 80)
@@ -666,7 +674,7 @@ def test_local_stall_does_not_prove_that_server_has_spare_slots(pool: IdlePoolHa
 
 
 def test_stalls_do_not_keep_a_check_waiting_until_it_fails(pool: IdlePoolHarness) -> None:
-    monitor = http(80)
+    monitor = http_monitor(80)
     peer_socket = pool.check(monitor)
     assert peer_socket is not None
     pool.connections.begin("a", monitor, 80)

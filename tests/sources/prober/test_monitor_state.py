@@ -9,10 +9,10 @@ from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from dnslb.sources.prober.result import SUCCESS, CheckResult, not_checked
-from dnslb.sources.prober.scheduling.cadence import GRID_S
-from dnslb.sources.prober.scheduling.probe import FOLLOW_UP_S, NEVER, Probe
+from dnslb.sources.prober.scheduling.cadence import GRID_STEP_S
+from dnslb.sources.prober.scheduling.probe import FOLLOW_UP_DELAY_S, NEVER, Probe
 from dnslb.sources.prober.scheduling.schedule import Schedule
-from dnslb.sources.prober.scheduling.vote import FAILURE_GAP_S, NOT_CHECKED_LATELY, NOT_CHECKED_YET
+from dnslb.sources.prober.scheduling.vote import FAILURE_GAP_S, NOT_CHECKED_YET, STALE_RESULT
 
 FAILURE = CheckResult(False, decode_reason("connection reset"))
 LOCAL_ERROR = not_checked("no file descriptor left")
@@ -37,7 +37,7 @@ def run_check(schedule: Schedule, result: CheckResult, now: float, took_s: float
 
 def test_first_check_is_scheduled_at_its_phase_in_the_interval() -> None:
     """The time is rounded to the grid on which checks start together."""
-    assert 105.0 - GRID_S <= probe(interval_s=10).next_at <= 105.0
+    assert 105.0 - GRID_STEP_S <= probe(interval_s=10).next_at <= 105.0
 
 
 @pytest.mark.parametrize("interval_s", [0.1, 1.0, 10.0])
@@ -45,7 +45,7 @@ def test_the_check_after_a_failure_follows_at_once(interval_s: float) -> None:
     schedule, probe = make_schedule(interval_s=interval_s)
     due_at = probe.next_at
     run_check(schedule, FAILURE, due_at, took_s=0.01)
-    assert probe.next_at == pytest.approx(due_at + 0.01 + FOLLOW_UP_S)
+    assert probe.next_at == pytest.approx(due_at + 0.01 + FOLLOW_UP_DELAY_S)
     run_check(schedule, FAILURE, probe.next_at)
     assert probe.vote.value == DOWN
     assert probe.next_at == pytest.approx(due_at + interval_s)
@@ -56,7 +56,7 @@ def test_follow_ups_continue_until_fall_or_a_passed_check() -> None:
     due_at = probe.next_at
     run_check(schedule, FAILURE, due_at)
     run_check(schedule, FAILURE, probe.next_at)
-    assert probe.next_at == pytest.approx(due_at + 2 * FOLLOW_UP_S)
+    assert probe.next_at == pytest.approx(due_at + 2 * FOLLOW_UP_DELAY_S)
     run_check(schedule, SUCCESS, probe.next_at)
     assert probe.next_at == pytest.approx(due_at + 1.0)
 
@@ -76,7 +76,7 @@ def test_regular_check_soon_after_failure_does_not_delay_follow_up() -> None:
     run_check(schedule, SUCCESS, 100.0)
     run_check(schedule, FAILURE, 100.5)
     run_check(schedule, FAILURE, 100.53)
-    assert probe.next_at == pytest.approx(100.5 + FOLLOW_UP_S)
+    assert probe.next_at == pytest.approx(100.5 + FOLLOW_UP_DELAY_S)
 
 
 def test_passing_checks_after_down_keep_regular_interval() -> None:
@@ -112,7 +112,7 @@ def test_check_due_during_running_check_starts_when_that_ends() -> None:
     slow_probe.start(due_at, 0.0)
     assert slow_probe.defer_slot(due_at + 1.0) == 0
     assert slow_probe.defer_slot(due_at + 2.0) == 1
-    slow_probe.end(103.2)
+    slow_probe.end_check(103.2)
     assert slow_probe.next_at == 103.2
     assert slow_probe.start(103.2, 0.0) == 0
     assert slow_probe.next_at == pytest.approx(due_at + 3.0)
@@ -123,7 +123,7 @@ def test_probe_is_in_flight_with_deadline_until_result() -> None:
     states = [(slow_probe.state, slow_probe.check.deadline_at)]
     slow_probe.start(100.5, 0.0)
     states.append((slow_probe.state, slow_probe.check.deadline_at))
-    slow_probe.end(101.0)
+    slow_probe.end_check(101.0)
     states.append((slow_probe.state, slow_probe.check.deadline_at))
     assert states == [("idle", NEVER), ("running", 102.5), ("idle", NEVER)]
 
@@ -155,7 +155,7 @@ def test_stale_vote_becomes_unknown() -> None:
         schedule.report.expire_votes(45.0, 105.0 + age_s)
         outcomes.append((probe.vote.value, schedule.report.is_due))
     assert outcomes == [(UP, False), (UNKNOWN, True), (UNKNOWN, False)]
-    assert probe.vote.reason == NOT_CHECKED_LATELY
+    assert probe.vote.reason == STALE_RESULT
 
 
 def test_late_result_of_removed_monitor_does_not_change_another_vote() -> None:

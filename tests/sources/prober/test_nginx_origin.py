@@ -32,7 +32,7 @@ from dnslb.sources.prober.prober import Prober
 from tests.doubles.nginx import free_ports, nginx
 from tests.patience import WAIT_TIMEOUT_S
 
-PORTS = ("web", "app", "client", "leaf", "chain", "proxied", "proxied_tls")
+PORT_NAMES = ("web", "app", "client", "leaf", "chain", "proxied", "proxied_tls")
 CONFIG = """
 proxy_cache_path cache keys_zone=pages:1m;
 limit_req_zone $binary_remote_addr zone=slow:1m rate=1r/m;
@@ -76,7 +76,7 @@ class Site(NamedTuple):
 @pytest.fixture(scope="module")
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     directory = tmp_path_factory.mktemp("nginx")
-    ports = dict(zip(PORTS, free_ports(len(PORTS)), strict=True))
+    ports = dict(zip(PORT_NAMES, free_ports(len(PORT_NAMES)), strict=True))
     root = trustme.CA()
     leaf = root.create_child_ca().issue_cert("127.0.0.1")
     root.cert_pem.write_to_path(directory / "ca.pem")

@@ -13,8 +13,8 @@ from dnslb.model.checks.check_failure_reason import Cause, Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.checks.response_origin import OriginSign
 from dnslb.model.votes.health import UP
-from dnslb.sources.prober.origin_tracker import BECAME_FILE_S, OriginTracker
-from dnslb.sources.receiver.codec import WireMonitors, read_monitors, write_statuses
+from dnslb.sources.prober.origin_tracker import STATIC_FILE_ALERT_S, OriginTracker
+from dnslb.sources.receiver.codec import WireMonitors, parse_monitors, write_statuses
 
 MONITOR = Monitor("http", "192.0.2.1", 80)
 MONITORS = MonitorList((MONITOR,), (0,))
@@ -48,9 +48,9 @@ def test_page_that_stays_a_file_for_a_day_counts_as_a_static_site() -> None:
     tracker = OriginTracker()
     for sign in ("none", "none", "file", "file"):
         tracker.record(MONITOR, sign, 100.0)
-    assert not tracker.record(MONITOR, "file", 99.0 + BECAME_FILE_S)
+    assert not tracker.record(MONITOR, "file", 99.0 + STATIC_FILE_ALERT_S)
     for later_s in (100.0, 110.0):
-        tracker.record(MONITOR, "file", later_s + BECAME_FILE_S)
+        tracker.record(MONITOR, "file", later_s + STATIC_FILE_ALERT_S)
         assert tracker.notes(MONITORS) == {0: "file"}
 
 
@@ -76,7 +76,7 @@ def test_note_is_dropped_if_another_check_of_the_address_shows_no_sign() -> None
 
 def test_agent_sends_its_notes_and_unknown_ones_are_ignored() -> None:
     wire = WireMonitors(MONITORS)
-    fetched_list = read_monitors(wire.rich_body, is_rich=True)
+    fetched_list = parse_monitors(wire.rich_body, is_rich=True)
     body = write_statuses(fetched_list, bytes([UP]), {}, origins={0: "stale"})
     assert wire.match(body, is_rich=True).origins == {0: "stale"}
     newer_report = wire.match(body.replace(b"stale", b"other"), is_rich=True)

@@ -59,7 +59,8 @@ async def test_cpu_overload_from_https_checks_causes_no_down_votes(
 
     async with contextlib.AsyncExitStack() as stack:
         listeners = [
-            endpoints.serving(endpoints.responder(OK_RESPONSE), context) for _ in range(servers)
+            endpoints.run_endpoint(endpoints.responder(OK_RESPONSE), context)
+            for _ in range(servers)
         ]
         ports = [await stack.enter_async_context(listener) for listener in listeners]
         monitors = [

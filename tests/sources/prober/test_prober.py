@@ -21,18 +21,24 @@ from dnslb.sources.prober.result import SUCCESS, CheckResult, RunningCheck, not_
 from dnslb.sources.prober.scheduling.probe import Check
 from dnslb.sources.prober.scheduling.report import EARLY_REPORT_BURST, EARLY_VOTES_RATE
 from dnslb.sources.prober.scheduling.schedule import RECHECK_BURST, RECHECK_RATE
-from dnslb.sources.prober.scheduling.vote import NOT_CHECKED_LATELY, NOT_CHECKED_YET
+from dnslb.sources.prober.scheduling.vote import NOT_CHECKED_YET, STALE_RESULT
 from tests.reasons import reason_texts
 from tests.sources.prober import endpoints
-from tests.sources.prober.prober_harness import HANGS, REFUSED, FakeChecks, ProberHarness, tcp
+from tests.sources.prober.prober_harness import (
+    NO_RESPONSE,
+    REFUSED,
+    FakeChecks,
+    ProberHarness,
+    tcp_monitor,
+)
 
 
 async def test_reports_are_incomplete_until_every_monitor_is_checked(
     autojump_clock: MockClock,
 ) -> None:
-    harness = ProberHarness(tcp(1), tcp(2), tcp(3))
+    harness = ProberHarness(tcp_monitor(1), tcp_monitor(2), tcp_monitor(3))
     harness.duration_s = 0.01
-    harness.results[tcp(3)] = REFUSED
+    harness.results[tcp_monitor(3)] = REFUSED
     async with harness.run_prober():
         await trio.sleep(5)
     first_report, *_, last_report = harness.reports
@@ -49,7 +55,7 @@ async def test_reports_are_incomplete_until_every_monitor_is_checked(
 
 
 async def test_reports_are_stamped_by_the_clock(autojump_clock: MockClock) -> None:
-    harness = ProberHarness(tcp(1))
+    harness = ProberHarness(tcp_monitor(1))
     async with harness.run_prober():
         await trio.sleep(12)
     started = FakeClock(wall_at=0).now().wall
@@ -61,7 +67,7 @@ async def test_reports_are_stamped_by_the_clock(autojump_clock: MockClock) -> No
 async def test_unchanged_votes_are_reported_every_keep_alive_interval(
     autojump_clock: MockClock,
 ) -> None:
-    harness = ProberHarness(tcp(1))
+    harness = ProberHarness(tcp_monitor(1))
     async with harness.run_prober():
         await trio.sleep(1)
         harness.reports.clear()
@@ -77,7 +83,7 @@ async def test_reports_are_renewed_before_they_expire(
     autojump_clock: MockClock,
 ) -> None:
     """However short a report counts, and also after a reload has changed that."""
-    harness = ProberHarness(tcp(1))
+    harness = ProberHarness(tcp_monitor(1))
     async with harness.run_prober(age_s_max=3) as prober:
         for age_s_max in (3.0, 1.5):
             prober.set_report_max_age(age_s_max)
@@ -90,7 +96,7 @@ async def test_reports_are_renewed_before_they_expire(
 
 
 async def test_changed_vote_or_first_failure_triggers_report(autojump_clock: MockClock) -> None:
-    monitor = tcp(1, fall=3)
+    monitor = tcp_monitor(1, fall=3)
     harness = ProberHarness(monitor)
     async with harness.run_prober(keep_alive_s=1000, age_s_max=3000):
         await trio.sleep(5.5)
@@ -106,13 +112,13 @@ async def test_changed_vote_or_first_failure_triggers_report(autojump_clock: Moc
         )
         harness.results[monitor] = REFUSED
         await trio.sleep(2)
-        harness.results[monitor] = HANGS
+        harness.results[monitor] = NO_RESPONSE
         await trio.sleep(5)
     assert [report.votes for report in harness.reports[1:]] == [bytes([UP]), bytes([DOWN])]
 
 
 async def test_lost_packets_cost_few_reports(autojump_clock: MockClock) -> None:
-    monitors = [tcp(n) for n in range(1, 1001)]
+    monitors = [tcp_monitor(n) for n in range(1, 1001)]
     harness = ProberHarness(*monitors)
     async with harness.run_prober(keep_alive_s=1000, age_s_max=3000):
         await trio.sleep(5)
@@ -129,29 +135,29 @@ async def test_lost_packets_cost_few_reports(autojump_clock: MockClock) -> None:
 async def test_failure_seen_by_other_agent_triggers_immediate_recheck(
     autojump_clock: MockClock,
 ) -> None:
-    monitors = [tcp(n, interval_s=60) for n in range(1, 1001)]
+    monitors = [tcp_monitor(n, interval_s=60) for n in range(1, 1001)]
     harness = ProberHarness(*monitors)
     async with harness.run_prober() as prober:
         await trio.sleep(5)
-        harness.starts.clear()
-        prober.recheck_if_up([tcp(5000), *monitors])
+        harness.check_starts.clear()
+        prober.recheck_if_up([tcp_monitor(5000), *monitors])
         await trio.sleep(0.01)
-        assert RECHECK_BURST <= len(harness.starts) < RECHECK_BURST * 1.2
+        assert RECHECK_BURST <= len(harness.check_starts) < RECHECK_BURST * 1.2
         await trio.sleep(0.99)
-        assert len(harness.starts) < RECHECK_BURST + RECHECK_RATE * 1.2
+        assert len(harness.check_starts) < RECHECK_BURST + RECHECK_RATE * 1.2
         harness.results = dict.fromkeys(monitors, REFUSED)
         await trio.sleep(70)
-        harness.starts.clear()
+        harness.check_starts.clear()
         prober.recheck_if_up(monitors)
         await trio.sleep(0.01)
-        assert len(harness.starts) < 10, "it knows by itself"
+        assert len(harness.check_starts) < 10, "it knows by itself"
 
 
 @pytest.mark.parametrize(("vote", "result"), [(UP, REFUSED), (DOWN, SUCCESS)])
 async def test_requested_recheck_returns_when_new_checks_have_decided(
     vote: int, result: CheckResult, autojump_clock: MockClock
 ) -> None:
-    monitor = tcp(1, interval_s=60)
+    monitor = tcp_monitor(1, interval_s=60)
     harness = ProberHarness(monitor)
     harness.results[monitor] = SUCCESS if vote == UP else REFUSED
     async with harness.run_prober() as prober:
@@ -159,7 +165,7 @@ async def test_requested_recheck_returns_when_new_checks_have_decided(
         assert harness.last_report.votes == bytes([vote])
         harness.results[monitor] = result
         began_at = trio.current_time()
-        await prober.recheck_and_wait([monitor, tcp(5000)])
+        await prober.recheck_and_wait([monitor, tcp_monitor(5000)])
         assert trio.current_time() - began_at < 0.2
         with trio.fail_after(0.1):
             while harness.last_report.votes != bytes([DOWN if vote == UP else UP]):
@@ -167,7 +173,7 @@ async def test_requested_recheck_returns_when_new_checks_have_decided(
 
 
 async def test_mass_failure_is_reported_at_limited_rate(autojump_clock: MockClock) -> None:
-    monitors = [tcp(n, fall=1) for n in range(1, 1001)]
+    monitors = [tcp_monitor(n, fall=1) for n in range(1, 1001)]
     harness = ProberHarness(*monitors)
     async with harness.run_prober():
         await trio.sleep(5)
@@ -179,11 +185,11 @@ async def test_mass_failure_is_reported_at_limited_rate(autojump_clock: MockCloc
 
 
 async def test_changed_monitor_list_triggers_immediate_report(autojump_clock: MockClock) -> None:
-    harness = ProberHarness(tcp(1), tcp(2))
+    harness = ProberHarness(tcp_monitor(1), tcp_monitor(2))
     harness.duration_s = 0.01
     async with harness.run_prober():
         await trio.sleep(5)
-        harness.monitors.set(MonitorList((tcp(3), tcp(2))))
+        harness.monitors.set(MonitorList((tcp_monitor(3), tcp_monitor(2))))
         await trio.sleep(0.001)
         assert harness.last_report.monitors is harness.monitors.value
         assert (harness.last_report.votes, harness.last_report.complete) == (
@@ -195,17 +201,17 @@ async def test_changed_monitor_list_triggers_immediate_report(autojump_clock: Mo
         harness.monitors.set(MonitorList())
         await trio.sleep(0.1)
         assert (harness.last_report.votes, harness.last_report.complete) == (b"", True)
-        check_count = len(harness.starts)
+        check_count = len(harness.check_starts)
         await trio.sleep(10)
-        assert len(harness.starts) == check_count
+        assert len(harness.check_starts) == check_count
 
 
 async def test_a_hanging_endpoint_is_down_after_two_time_outs(autojump_clock: MockClock) -> None:
-    harness = ProberHarness(tcp(1), tcp(2, timeout_s=2))
+    harness = ProberHarness(tcp_monitor(1), tcp_monitor(2, timeout_s=2))
     harness.duration_s = 0.01
     async with harness.run_prober() as prober:
         await trio.sleep(10)
-        harness.results[tcp(2, timeout_s=2)] = HANGS
+        harness.results[tcp_monitor(2, timeout_s=2)] = NO_RESPONSE
         failed_at = trio.current_time()
         while harness.last_report.votes != bytes([UP, DOWN]):
             await harness.report_event.wait()
@@ -216,11 +222,11 @@ async def test_a_hanging_endpoint_is_down_after_two_time_outs(autojump_clock: Mo
 
 
 async def test_local_error_yields_unknown_instead_of_down(autojump_clock: MockClock) -> None:
-    harness = ProberHarness(tcp(1), tcp(2))
+    harness = ProberHarness(tcp_monitor(1), tcp_monitor(2))
     async with harness.run_prober():
         await trio.sleep(5)
         local_error = not_checked("this process has too many open files")
-        harness.results = dict.fromkeys((tcp(1), tcp(2)), local_error)
+        harness.results = dict.fromkeys((tcp_monitor(1), tcp_monitor(2)), local_error)
         await trio.sleep(20)
         assert harness.last_report.votes == bytes([UNKNOWN, UNKNOWN])
         assert harness.last_report.reasons == dict.fromkeys((0, 1), local_error.reason)
@@ -231,8 +237,8 @@ async def test_local_error_yields_unknown_instead_of_down(autojump_clock: MockCl
 
 
 async def test_reported_stall_discards_checks_in_flight(autojump_clock: MockClock) -> None:
-    monitor = tcp(1, interval_s=10, timeout_s=5)
-    harness = ProberHarness(monitor, tcp(2, interval_s=100))
+    monitor = tcp_monitor(1, interval_s=10, timeout_s=5)
+    harness = ProberHarness(monitor, tcp_monitor(2, interval_s=100))
     harness.duration_s = 3.0
     async with harness.run_prober() as prober:
         await trio.sleep(20.5)
@@ -242,24 +248,24 @@ async def test_reported_stall_discards_checks_in_flight(autojump_clock: MockCloc
         harness.results[monitor] = REFUSED
         prober.discard_in_flight()
         await trio.sleep(0.01)
-        assert monitor in [target for start, target in harness.starts if start >= 20.5]
+        assert monitor in [target for start, target in harness.check_starts if start >= 20.5]
         assert prober.counts.discarded == 1
         await trio.sleep(2.5)
         assert [report for report in harness.reports if report.complete] == []
         await trio.sleep(1.0)
         assert harness.last_report.complete
-        since_stall = [monitor for start, monitor in harness.starts if start >= 20.5]
+        since_stall = [monitor for start, monitor in harness.check_starts if start >= 20.5]
         assert set(since_stall) == set(harness.monitors.value.monitors)
 
 
 async def test_unreported_stall_is_detected(mock_clock: MockClock) -> None:
     mock_clock.autojump_threshold = 0
-    monitor = tcp(1, fall=1)
+    monitor = tcp_monitor(1, fall=1)
     harness = ProberHarness(monitor)
     harness.duration_s = 0.01
     async with harness.run_prober() as prober:
         await trio.sleep(5.5)
-        harness.results[monitor] = HANGS
+        harness.results[monitor] = NO_RESPONSE
         await trio.sleep(1.0)
         assert prober.in_flight == 1
         harness.results[monitor] = SUCCESS
@@ -274,9 +280,9 @@ async def test_unreported_stall_is_detected(mock_clock: MockClock) -> None:
 
 async def test_a_stall_within_a_long_time_out_is_noticed(mock_clock: MockClock) -> None:
     mock_clock.autojump_threshold = 0
-    monitor = tcp(1, interval_s=10, timeout_s=8, fall=1)
+    monitor = tcp_monitor(1, interval_s=10, timeout_s=8, fall=1)
     harness = ProberHarness(monitor)
-    harness.results[monitor] = HANGS
+    harness.results[monitor] = NO_RESPONSE
     async with harness.run_prober() as prober:
         await trio.sleep(2)
         assert (prober.in_flight, prober.counts.discarded) == (1, 0)
@@ -289,7 +295,7 @@ async def test_a_stall_within_a_long_time_out_is_noticed(mock_clock: MockClock) 
 
 async def test_a_stall_while_checks_are_started_is_noticed(mock_clock: MockClock) -> None:
     mock_clock.autojump_threshold = 0
-    hung_monitor, other_monitor = tcp(1, fall=1), tcp(2)
+    hung_monitor, other_monitor = tcp_monitor(1, fall=1), tcp_monitor(2)
     harness = ProberHarness(hung_monitor, other_monitor)
     stalls: list[float] = []
 
@@ -311,7 +317,7 @@ async def test_a_stall_while_checks_are_started_is_noticed(mock_clock: MockClock
     async with trio.open_nursery() as nursery:
         nursery.start_soon(prober.run, harness.deliver, harness.monitors)
         await trio.sleep(4.9)
-        harness.results[hung_monitor] = HANGS
+        harness.results[hung_monitor] = NO_RESPONSE
         await trio.sleep(2.5)
         assert stalls
         assert (prober.in_flight, prober.counts.timed_out) == (1, 0)
@@ -319,7 +325,7 @@ async def test_a_stall_while_checks_are_started_is_noticed(mock_clock: MockClock
 
 
 async def test_votes_become_unknown_without_recent_check(autojump_clock: MockClock) -> None:
-    harness = ProberHarness(*(tcp(n, timeout_s=60) for n in range(1, 4)))
+    harness = ProberHarness(*(tcp_monitor(n, timeout_s=60) for n in range(1, 4)))
     prober = Prober(
         "fra-1",
         clock=FakeClock(),
@@ -330,11 +336,11 @@ async def test_votes_become_unknown_without_recent_check(autojump_clock: MockClo
         nursery.start_soon(prober.run, harness.deliver, harness.monitors)
         await trio.sleep(5)
         assert harness.last_report.votes == bytes([UP] * 3)
-        harness.results = dict.fromkeys(harness.monitors.value.monitors, HANGS)
+        harness.results = dict.fromkeys(harness.monitors.value.monitors, NO_RESPONSE)
         await trio.sleep(120)
         # The second's turn came last: it has waited for both others to time out.
         assert harness.last_report.votes[1] == UNKNOWN
-        assert harness.last_report.reasons[1] == NOT_CHECKED_LATELY
+        assert harness.last_report.reasons[1] == STALE_RESULT
         nursery.cancel_scope.cancel()
 
 
@@ -345,16 +351,16 @@ async def test_certificates_are_read_when_https_is_in_the_list(
 
     async def prepare(_: TrustStore) -> None:
         await trio.lowlevel.checkpoint()
-        prepare_calls.append(len(harness.starts))
+        prepare_calls.append(len(harness.check_starts))
 
     monkeypatch.setattr(TrustStore, "prepare", prepare)
-    harness = ProberHarness(tcp(1), Monitor("http", "192.0.2.1", 80))
+    harness = ProberHarness(tcp_monitor(1), Monitor("http", "192.0.2.1", 80))
     async with harness.run_prober():
         await trio.sleep(1)
         assert prepare_calls == []
         harness.monitors.set(MonitorList((Monitor("https", "192.0.2.1", 443),)))
         await trio.sleep(0.1)
-        assert [m.protocol for _, m in harness.starts[: prepare_calls[0]]].count("https") == 0
+        assert [m.protocol for _, m in harness.check_starts[: prepare_calls[0]]].count("https") == 0
         assert len(prepare_calls) == 1
 
 
@@ -379,7 +385,7 @@ async def test_failure_and_recovery_are_detected_on_real_sockets() -> None:
         await stream.send_all(b"HTTP/1.1 %d Hm\r\n\r\n" % status[0])
 
     fds_before = set(os.listdir("/proc/self/fd"))
-    async with endpoints.serving(serve) as port, trio.open_nursery() as nursery:
+    async with endpoints.run_endpoint(serve) as port, trio.open_nursery() as nursery:
         with endpoints.refusing_port() as closed_port, endpoints.timeout_port() as timeout_port:
             harness = ProberHarness(
                 Monitor("http", "127.0.0.1", port, interval_s=0.1),

@@ -9,12 +9,12 @@ from trio.testing import MockClock
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.result import SUCCESS, CheckResult, not_checked
 from dnslb.sources.prober.scheduling.schedule import Schedule
-from tests.sources.prober.prober_harness import REFUSED, ProberHarness, tcp
+from tests.sources.prober.prober_harness import REFUSED, ProberHarness, tcp_monitor
 from tests.sources.prober.schedule_sim import ScheduleSim, always_up, monitor_list
 
 
 def test_round_trip_is_that_of_last_response_and_none_after_timeout() -> None:
-    slow_monitor, refused_monitor, hung_monitor = tcp(1), tcp(2), tcp(3)
+    slow_monitor, refused_monitor, hung_monitor = tcp_monitor(1), tcp_monitor(2), tcp_monitor(3)
     results: dict[Monitor, tuple[CheckResult, float] | None] = {
         slow_monitor: (SUCCESS, 0.3),
         refused_monitor: (REFUSED, 0.02),
@@ -35,7 +35,7 @@ def test_round_trip_is_that_of_last_response_and_none_after_timeout() -> None:
 
 
 def test_instant_result_or_local_error_has_no_round_trip() -> None:
-    results = {tcp(1): (SUCCESS, 0.0), tcp(2): (not_checked("no memory"), 0.01)}
+    results = {tcp_monitor(1): (SUCCESS, 0.0), tcp_monitor(2): (not_checked("no memory"), 0.01)}
     sim = ScheduleSim(monitor_list(*results), lambda monitor, at: results[monitor])
     sim.run_until(3.0)
     assert sim.schedule.report.is_complete
@@ -43,24 +43,24 @@ def test_instant_result_or_local_error_has_no_round_trip() -> None:
 
 
 def test_round_trip_survives_stall_and_expires_with_vote() -> None:
-    schedule: Schedule = (sim := ScheduleSim(monitor_list(tcp(1)), always_up)).schedule
+    schedule: Schedule = (sim := ScheduleSim(monitor_list(tcp_monitor(1)), always_up)).schedule
     sim.run_until(3.0)
     schedule.discard_in_flight(sim.now)
-    assert schedule.probes[tcp(1)].round_trip_s == pytest.approx(0.01)
+    assert schedule.probes[tcp_monitor(1)].round_trip_s == pytest.approx(0.01)
     schedule.report.expire_votes(5.0, sim.now + 1000)
-    assert schedule.probes[tcp(1)].round_trip_s is None
+    assert schedule.probes[tcp_monitor(1)].round_trip_s is None
 
 
 async def test_changed_round_trip_triggers_no_report(autojump_clock: MockClock) -> None:
-    harness = ProberHarness(tcp(1))
+    harness = ProberHarness(tcp_monitor(1))
     harness.duration_s = 0.01
     async with harness.run_prober(keep_alive_s=1000, age_s_max=3000) as prober:
         await trio.sleep(5.5)
-        assert prober.round_trip_s(tcp(1)) == pytest.approx(0.01)
-        assert prober.round_trip_s(tcp(4)) is None
+        assert prober.round_trip_s(tcp_monitor(1)) == pytest.approx(0.01)
+        assert prober.round_trip_s(tcp_monitor(4)) is None
         harness.reports.clear()
         harness.duration_s = 0.05
         await trio.sleep(5)
-        assert prober.round_trip_s(tcp(1)) == pytest.approx(0.05)
-        assert prober.round_trip_s(tcp(2)) is None
+        assert prober.round_trip_s(tcp_monitor(1)) == pytest.approx(0.05)
+        assert prober.round_trip_s(tcp_monitor(2)) is None
     assert harness.reports == []

@@ -16,7 +16,7 @@ from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from dnslb.sources.prober.result import RETRY_RESULT, SUCCESS, CheckResult, failed, not_checked
-from dnslb.sources.prober.scheduling.cadence import GRID_S
+from dnslb.sources.prober.scheduling.cadence import GRID_STEP_S
 from dnslb.sources.prober.scheduling.counts import LatenessDetector, ProberCounts
 from dnslb.sources.prober.scheduling.limits import HANDSHAKES_MAX
 from dnslb.sources.prober.scheduling.probe import (
@@ -26,10 +26,10 @@ from dnslb.sources.prober.scheduling.probe import (
     Check,
 )
 from dnslb.sources.prober.scheduling.schedule import (
-    BATCH_MAX,
     RECHECK_BURST,
     RECHECK_RATE,
     ROUND_RATE,
+    STARTS_MAX,
     Schedule,
 )
 from dnslb.sources.prober.scheduling.vote import FAILURE_GAP_S, NO_RESPONSE_YET, NOT_CHECKED_YET
@@ -48,7 +48,7 @@ PHASES = (0.001, 0.3, 0.6, 0.999)
 """The points within an interval at which an event happens."""
 
 
-def tcp(index: int, **options: float) -> Monitor:
+def tcp_monitor(index: int, **options: float) -> Monitor:
     host = f"192.0.2.{index}" if index < 256 else f"198.51.{index // 256}.{index % 256}"
     return Monitor("tcp", host, 80, **options)  # type: ignore[arg-type]
 
@@ -58,29 +58,32 @@ def no_response(monitor: Monitor, now: float) -> None:
 
 
 def test_checks_keep_their_interval_and_are_evenly_spread() -> None:
-    monitors = [tcp(n) for n in range(1, 101)]
+    monitors = [tcp_monitor(n) for n in range(1, 101)]
     sim = ScheduleSim(monitor_list(*monitors), always_up)
     sim.run_until(20.5)
-    for starts in sim.starts.values():
+    for starts in sim.start_times.values():
         assert len(starts) in (20, 21)
         for i, start in enumerate(starts):
             assert start == pytest.approx(starts[0] + i, abs=EARLY_MARGIN_S)
-    all_starts = sorted(start for starts in sim.starts.values() for start in starts)
-    assert max(b - a for a, b in itertools.pairwise(all_starts)) < GRID_S + EARLY_MARGIN_S
-    assert max(Counter(round(start / GRID_S) for start in all_starts).values()) < 2 * 100 * GRID_S
+    all_starts = sorted(start for starts in sim.start_times.values() for start in starts)
+    assert max(b - a for a, b in itertools.pairwise(all_starts)) < GRID_STEP_S + EARLY_MARGIN_S
+    assert (
+        max(Counter(round(start / GRID_STEP_S) for start in all_starts).values())
+        < 2 * 100 * GRID_STEP_S
+    )
     assert sim.schedule.counts.skipped == 0
 
 
 def start_histogram(sim: ScheduleSim, since_s: float) -> Counter[float]:
     """Return how many checks start at each instant of the next second."""
     sim.run_until(since_s + 1.0)
-    all_starts = (start for starts in sim.starts.values() for start in starts)
+    all_starts = (start for starts in sim.start_times.values() for start in starts)
     return Counter(round(start, 2) for start in all_starts if since_s <= start < since_s + 1.0)
 
 
 @pytest.mark.parametrize("share", [None, 0.0, 1 / 2, 1 / 3, 2 / 3, 3 / 5])
 def test_few_endpoints_wake_the_event_loop_twice_a_second(share: float | None) -> None:
-    monitors = [tcp(n) for n in range(1, 67)]
+    monitors = [tcp_monitor(n) for n in range(1, 67)]
     sim = ScheduleSim(monitor_list(*monitors), always_up, start_at=0.03)
     if share is not None:
         sim.schedule.stagger(share, 0.0, sim.now)
@@ -114,7 +117,7 @@ def test_few_checks_of_one_server_stay_spread() -> None:
 @pytest.mark.parametrize("interval_s", [1.0, 5.0])
 def test_agents_stagger_their_checks_of_each_endpoint(interval_s: float) -> None:
     """Their own clocks have nothing in common, and one of them began alone."""
-    monitors = [tcp(n, interval_s=interval_s) for n in range(1, 21)]
+    monitors = [tcp_monitor(n, interval_s=interval_s) for n in range(1, 21)]
     starts: dict[Monitor, list[float]] = {monitor: [] for monitor in monitors}
     grid_slots: list[set[int]] = []
     for index, ahead_s in enumerate((1_767_225_600.3, 1_767_225_000.71, 1_767_000_000.0)):
@@ -122,35 +125,37 @@ def test_agents_stagger_their_checks_of_each_endpoint(interval_s: float) -> None
         sim.run_until(sim.now + 1.4 * interval_s)
         sim.schedule.stagger(index / 3, ahead_s, sim.now)
         sim.run_until(sim.now + 3 * interval_s)
-        for monitor, times in sim.starts.items():
+        for monitor, times in sim.start_times.items():
             assert max(b - a for a, b in itertools.pairwise(times)) <= interval_s + EARLY_MARGIN_S
             starts[monitor].append((times[-1] + ahead_s) % interval_s)
-        last_starts = [times[-1] + ahead_s for times in sim.starts.values()]
-        grid_slots.append({round(start % GRID_S / GRID_S * 3) % 3 for start in last_starts})
+        last_starts = [times[-1] + ahead_s for times in sim.start_times.values()]
+        grid_slots.append(
+            {round(start % GRID_STEP_S / GRID_STEP_S * 3) % 3 for start in last_starts}
+        )
     assert grid_slots == [{0}, {1}, {2}]  # never two agents at once
     for times in starts.values():
         a, b, c = sorted(times)
         gaps = b - a, c - b, interval_s + a - c
-        assert max(gaps) - min(gaps) < 2.5 * GRID_S
+        assert max(gaps) - min(gaps) < 2.5 * GRID_STEP_S
 
 
 def test_a_hanging_endpoint_delays_no_other() -> None:
-    monitors = [tcp(n, timeout_s=5.0) for n in range(1, 21)]
+    monitors = [tcp_monitor(n, timeout_s=5.0) for n in range(1, 21)]
     hung_monitor = monitors[3]
     sim = ScheduleSim(
         monitor_list(*monitors), lambda m, at: None if m is hung_monitor else (SUCCESS, 0.01)
     )
     sim.run_until(30.0)
     for monitor in monitors:
-        gaps = [b - a for a, b in itertools.pairwise(sim.starts[monitor])]
+        gaps = [b - a for a, b in itertools.pairwise(sim.start_times[monitor])]
         expected = 5.0 if monitor is hung_monitor else 1.0
         assert all(gap == pytest.approx(expected, abs=2 * EARLY_MARGIN_S) for gap in gaps)
 
 
 def test_hanging_endpoint_with_the_default_times_is_checked_every_second() -> None:
-    sim = ScheduleSim(monitor_list(tcp(1)), no_response)
+    sim = ScheduleSim(monitor_list(tcp_monitor(1)), no_response)
     sim.run_until(10.5)
-    assert len(sim.starts[tcp(1)]) == 11
+    assert len(sim.start_times[tcp_monitor(1)]) == 11
     assert sim.schedule.counts.skipped == 0
 
 
@@ -158,7 +163,7 @@ def test_hanging_endpoint_with_the_default_times_is_checked_every_second() -> No
 @pytest.mark.parametrize("phase", PHASES)
 def test_a_refusing_endpoint_is_down_in_time(interval_s: float, phase: float) -> None:
     failed_at = 60.0 + phase * interval_s
-    monitor = tcp(1, interval_s=interval_s)
+    monitor = tcp_monitor(1, interval_s=interval_s)
     sim = ScheduleSim(
         monitor_list(monitor), lambda m, at: (SUCCESS if at < failed_at else REFUSED, 0.001)
     )
@@ -171,7 +176,7 @@ def test_a_refusing_endpoint_is_down_in_time(interval_s: float, phase: float) ->
 @pytest.mark.parametrize("phase", PHASES)
 def test_unresponsive_endpoint_is_down_in_time(timeout_s: float, phase: float) -> None:
     failed_at = 60.0 + phase
-    monitor = tcp(1, timeout_s=timeout_s)
+    monitor = tcp_monitor(1, timeout_s=timeout_s)
     sim = ScheduleSim(
         monitor_list(monitor), lambda m, at: (SUCCESS, 0.001) if at < failed_at else None
     )
@@ -191,13 +196,13 @@ def test_server_that_pauses_for_application_reload_stays_up(
     def respond(monitor: Monitor, now: float) -> tuple[CheckResult, float]:
         if now < began_at or now >= ends_at:
             return SUCCESS, 0.001
-        if reset_first and len(sim.starts[monitor]) == count + 1:
+        if reset_first and len(sim.start_times[monitor]) == count + 1:
             return REFUSED, 0.001
         return SUCCESS, ends_at - now
 
-    sim = ScheduleSim(monitor_list(tcp(1)), respond, connects=True)
+    sim = ScheduleSim(monitor_list(tcp_monitor(1)), respond, connects=True)
     sim.run_until(began_at)
-    count = len(sim.starts[tcp(1)])
+    count = len(sim.start_times[tcp_monitor(1)])
     sim.run_until(100.0)
     assert {votes for _, votes, _ in sim.reports[1:]} == {bytes([UP])}
     assert sim.schedule.counts.failed == reset_first
@@ -209,7 +214,7 @@ def test_a_server_that_takes_connections_and_hangs_is_down_in_time(
     timeout_s: float, phase: float
 ) -> None:
     failed_at = 60.0 + phase
-    monitor = tcp(1, timeout_s=timeout_s)
+    monitor = tcp_monitor(1, timeout_s=timeout_s)
     sim = ScheduleSim(
         monitor_list(monitor),
         lambda m, at: (SUCCESS, 0.001) if at < failed_at else None,
@@ -223,7 +228,7 @@ def test_a_server_that_takes_connections_and_hangs_is_down_in_time(
 
 def test_server_that_always_responds_too_late_is_down() -> None:
     sim = ScheduleSim(
-        monitor_list(tcp(1)),
+        monitor_list(tcp_monitor(1)),
         lambda m, at: (SUCCESS, 0.001 if at < 60.0 else 1.2),
         connects=True,
     )
@@ -239,16 +244,16 @@ def test_retried_check_is_repeated_soon_and_not_counted_as_failure(
     def respond(monitor: Monitor, now: float) -> tuple[CheckResult, float]:
         if now < 60.0:
             return SUCCESS, 0.001
-        if len(sim.starts[monitor]) == count + 1:
+        if len(sim.start_times[monitor]) == count + 1:
             return RETRY_RESULT, 0.001
         return (REFUSED if is_down else SUCCESS), 0.001
 
-    monitor = tcp(1, interval_s=30.0)
+    monitor = tcp_monitor(1, interval_s=30.0)
     sim = ScheduleSim(monitor_list(monitor), respond)
     sim.run_until(59.9)
-    count = len(sim.starts[monitor])
+    count = len(sim.start_times[monitor])
     sim.run_until(60.25)
-    first_at, second_at, *later_starts = sim.starts[monitor][count:]
+    first_at, second_at, *later_starts = sim.start_times[monitor][count:]
     assert second_at - first_at < 0.1
     assert len(later_starts) == is_down
     assert sim.schedule.report.votes == bytes([vote])
@@ -256,7 +261,7 @@ def test_retried_check_is_repeated_soon_and_not_counted_as_failure(
 
 
 def test_report_is_due_on_vote_change_and_round_completion() -> None:
-    sim = ScheduleSim(monitor_list(tcp(1), tcp(2)), lambda m, at: (SUCCESS, 0.25))
+    sim = ScheduleSim(monitor_list(tcp_monitor(1), tcp_monitor(2)), lambda m, at: (SUCCESS, 0.25))
     sim.run_until(10.0)
     assert [(votes, complete) for _, votes, complete in sim.reports] == [
         (bytes([UNKNOWN, UNKNOWN]), False),
@@ -266,31 +271,33 @@ def test_report_is_due_on_vote_change_and_round_completion() -> None:
 
 
 def test_a_round_ends_with_the_last_check_even_if_no_vote_changes() -> None:
-    sim = ScheduleSim(monitor_list(tcp(1, fall=9)), lambda m, at: (REFUSED, 0.0))
+    sim = ScheduleSim(monitor_list(tcp_monitor(1, fall=9)), lambda m, at: (REFUSED, 0.0))
     sim.run_until(0.05)
     assert sim.reports[-1] == (0.0, bytes([UNKNOWN]), True)
 
 
 def test_local_error_counts_as_checked_and_votes_unknown() -> None:
-    sim = ScheduleSim(monitor_list(tcp(1)), lambda m, at: (not_checked("no port left"), 0.0))
+    sim = ScheduleSim(
+        monitor_list(tcp_monitor(1)), lambda m, at: (not_checked("no port left"), 0.0)
+    )
     sim.run_until(3.5)
     assert sim.reports[-1][1:] == (bytes([UNKNOWN]), True)
     assert reason_texts(sim.schedule.report.reasons) == {0: "not checked: no port left"}
-    assert len(sim.starts[tcp(1)]) == 4
+    assert len(sim.start_times[tcp_monitor(1)]) == 4
     assert sim.schedule.counts.inconclusive == 4
 
 
 def test_the_first_round_does_not_wait_for_long_intervals() -> None:
-    monitors = [tcp(n, interval_s=3600.0) for n in range(1, 11)]
+    monitors = [tcp_monitor(n, interval_s=3600.0) for n in range(1, 11)]
     sim = ScheduleSim(monitor_list(*monitors), always_up)
     sim.run_until(1.1)
     assert sim.is_complete()
     sim.run_until(3601.0)
-    assert all(len(starts) == 2 for m, starts in sim.starts.items() if m is not monitors[0])
+    assert all(len(starts) == 2 for m, starts in sim.start_times.items() if m is not monitors[0])
 
 
 def test_first_round_of_many_monitors_is_rate_limited() -> None:
-    monitors = [tcp(n, interval_s=600.0) for n in range(1, 3001)]
+    monitors = [tcp_monitor(n, interval_s=600.0) for n in range(1, 3001)]
     sim = ScheduleSim(monitor_list(*monitors), always_up)
     for second in range(1, 5):
         sim.run_until(second)
@@ -320,40 +327,43 @@ def test_added_monitors_do_not_wait_for_those_that_were_already_checked() -> Non
 
 
 def test_concurrency_has_a_limit_and_waiting_is_counted() -> None:
-    monitors = [tcp(n, timeout_s=2.0) for n in range(1, 11)]
+    monitors = [tcp_monitor(n, timeout_s=2.0) for n in range(1, 11)]
     sim = ScheduleSim(monitor_list(*monitors), no_response, concurrency=3)
     sim.run_until(60.0)
     counts = sim.schedule.counts
     assert counts.in_flight_peak == 3
     assert counts.waited > 0
-    start_counts = [len(starts) for starts in sim.starts.values()]
+    start_counts = [len(starts) for starts in sim.start_times.values()]
     assert max(start_counts) - min(start_counts) <= 2
     assert sum(start_counts) == pytest.approx(3 * 30, abs=3)
     assert sim.schedule.report.votes == bytes([DOWN]) * 10
 
 
 def test_hanging_https_and_tcp_checks_share_concurrency_limit_fairly() -> None:
-    kinds = [Monitor("https", f"192.0.2.{n}", 443) for n in range(1, 11)], [*map(tcp, range(1, 11))]
+    kinds = (
+        [Monitor("https", f"192.0.2.{n}", 443) for n in range(1, 11)],
+        [*map(tcp_monitor, range(1, 11))],
+    )
     sim = ScheduleSim(monitor_list(*kinds[0], *kinds[1]), no_response, concurrency=3)
     sim.run_until(60.0)
     for kind in kinds:
-        start_counts = [len(sim.starts[monitor]) for monitor in kind]
+        start_counts = [len(sim.start_times[monitor]) for monitor in kind]
         assert min(start_counts) >= 3
         assert max(start_counts) - min(start_counts) <= 3
 
 
 def test_no_https_check_begins_while_responses_wait_to_be_verified() -> None:
     https_monitor = Monitor("https", "192.0.2.1", 443)
-    sim = ScheduleSim(monitor_list(https_monitor, tcp(2)), always_up)
+    sim = ScheduleSim(monitor_list(https_monitor, tcp_monitor(2)), always_up)
     sim.schedule.concurrency.backlog = HANDSHAKES_MAX
     for tenth in range(1, 30):
         sim.now = tenth / 10
         sim.step()
-    assert https_monitor not in sim.starts
-    assert len(sim.starts[tcp(2)]) >= 2
+    assert https_monitor not in sim.start_times
+    assert len(sim.start_times[tcp_monitor(2)]) >= 2
     sim.schedule.concurrency.backlog = 0
     sim.step()
-    assert len(sim.starts[https_monitor]) == 1
+    assert len(sim.start_times[https_monitor]) == 1
 
 
 def test_a_failed_https_check_is_repeated_before_others() -> None:
@@ -368,15 +378,17 @@ def test_a_failed_https_check_is_repeated_before_others() -> None:
     while DOWN not in sim.schedule.report.votes:
         sim.now = max(sim.now + 0.01, 2.0)
         sim.step()
-    first_at, second_at = sim.starts[down_monitor][:2]
+    first_at, second_at = sim.start_times[down_monitor][:2]
     checks_between = [
-        m for m in monitors if any(first_at < start < second_at for start in sim.starts.get(m, []))
+        m
+        for m in monitors
+        if any(first_at < start < second_at for start in sim.start_times.get(m, []))
     ]
     assert len(checks_between) < 20
 
 
 def test_starts_come_in_bounded_batches() -> None:
-    monitors = [tcp(n) for n in range(1, 501)]
+    monitors = [tcp_monitor(n) for n in range(1, 501)]
     sim = ScheduleSim(monitor_list(*monitors), no_response)
     sim.now = 5.0
     sizes = []
@@ -385,13 +397,13 @@ def test_starts_come_in_bounded_batches() -> None:
         for check in due_checks:
             check.handle = FakeRunningCheck()
         sizes.append(len(due_checks))
-    assert max(sizes) == BATCH_MAX
+    assert max(sizes) == STARTS_MAX
     assert sum(sizes) == 500
     assert sim.schedule.counts.missed >= 500 * 4
 
 
 def test_checks_skipped_for_slow_endpoint_are_not_counted_as_missed() -> None:
-    sim = ScheduleSim(monitor_list(tcp(1, interval_s=0.5, timeout_s=2.0)), no_response)
+    sim = ScheduleSim(monitor_list(tcp_monitor(1, interval_s=0.5, timeout_s=2.0)), no_response)
     sim.run_until(60.0)
     assert sim.schedule.counts.skipped > 0
     assert sim.schedule.counts.missed == 0
@@ -415,10 +427,10 @@ def test_missed_checks_are_reported_only_if_sustained() -> None:
 
 
 def test_monitor_kept_in_new_list_keeps_vote_and_schedule() -> None:
-    sim = ScheduleSim(monitor_list(tcp(1), tcp(2)), always_up)
+    sim = ScheduleSim(monitor_list(tcp_monitor(1), tcp_monitor(2)), always_up)
     sim.run_until(5.2)
-    first_at = sim.starts[tcp(2)][0]
-    assert not sim.schedule.set_monitors(monitor_list(tcp(3), tcp(2)), sim.now)
+    first_at = sim.start_times[tcp_monitor(2)][0]
+    assert not sim.schedule.set_monitors(monitor_list(tcp_monitor(3), tcp_monitor(2)), sim.now)
     assert sim.schedule.report.votes == bytes([UNKNOWN, UP])
     assert sim.schedule.report.reasons == {0: NOT_CHECKED_YET}
     assert not sim.is_complete()
@@ -426,33 +438,35 @@ def test_monitor_kept_in_new_list_keeps_vote_and_schedule() -> None:
     sim.run_until(10.0)
     assert sim.schedule.report.votes == bytes([UP, UP])
     assert sim.is_complete()
-    assert sim.starts[tcp(2)][9] == pytest.approx(first_at + 9, abs=EARLY_MARGIN_S)
-    assert max(sim.starts[tcp(1)]) < 5.2
+    assert sim.start_times[tcp_monitor(2)][9] == pytest.approx(first_at + 9, abs=EARLY_MARGIN_S)
+    assert max(sim.start_times[tcp_monitor(1)]) < 5.2
 
 
 def test_running_check_of_removed_monitor_is_cancelled() -> None:
-    sim = ScheduleSim(monitor_list(tcp(1), tcp(2)), no_response)
+    sim = ScheduleSim(monitor_list(tcp_monitor(1), tcp_monitor(2)), no_response)
     sim.run_until(0.1)
     assert sim.schedule.concurrency.in_flight == 1
-    handles = sim.schedule.set_monitors(monitor_list(tcp(2)), sim.now)
+    handles = sim.schedule.set_monitors(monitor_list(tcp_monitor(2)), sim.now)
     assert len(handles) == 1
     assert sim.schedule.concurrency.in_flight == 0
     sim.run_until(9.0)
-    assert len(sim.starts[tcp(1)]) == 1
+    assert len(sim.start_times[tcp_monitor(1)]) == 1
 
 
 def test_queued_check_of_removed_monitor_never_starts() -> None:
-    sim = ScheduleSim(monitor_list(tcp(1, timeout_s=5.0), tcp(2)), no_response, concurrency=1)
+    sim = ScheduleSim(
+        monitor_list(tcp_monitor(1, timeout_s=5.0), tcp_monitor(2)), no_response, concurrency=1
+    )
     sim.run_until(2.0)
-    assert tcp(2) not in sim.starts
-    sim.schedule.set_monitors(monitor_list(tcp(1, timeout_s=5.0)), sim.now)
+    assert tcp_monitor(2) not in sim.start_times
+    sim.schedule.set_monitors(monitor_list(tcp_monitor(1, timeout_s=5.0)), sim.now)
     sim.run_until(9.0)
-    assert tcp(2) not in sim.starts
+    assert tcp_monitor(2) not in sim.start_times
 
 
 def test_preparing_monitors_in_advance_does_not_change_schedule() -> None:
     plain_schedule, prepared_schedule = Schedule(10), Schedule(10)
-    monitors = monitor_list(*(tcp(n) for n in range(1, 50)))
+    monitors = monitor_list(*(tcp_monitor(n) for n in range(1, 50)))
     prepared_schedule.prepare_probes(monitors.monitors[:30], 0.0)
     for schedule in (plain_schedule, prepared_schedule):
         schedule.set_monitors(monitors, 0.0)
@@ -473,10 +487,10 @@ def test_an_empty_list_is_complete_and_never_due() -> None:
 
 def test_protocol_none_is_always_up_and_never_checked() -> None:
     monitors = [Monitor("none", f"192.0.2.{n}", 80) for n in range(1, 4)]
-    sim = ScheduleSim(monitor_list(*monitors, tcp(9)), always_up)
+    sim = ScheduleSim(monitor_list(*monitors, tcp_monitor(9)), always_up)
     assert sim.schedule.report.votes == bytes([UP, UP, UP, UNKNOWN])
     sim.run_until(100.0)
-    assert sim.starts.keys() == {tcp(9)}
+    assert sim.start_times.keys() == {tcp_monitor(9)}
     assert sim.schedule.report.votes == bytes([UP] * 4)
     assert sim.schedule.report.reasons == {}
     sim.schedule.report.expire_votes(45.0, 1000.0)
@@ -493,11 +507,11 @@ def test_round_without_real_checks_is_complete_immediately() -> None:
 
 
 def test_checks_discarded_by_stall_are_rerun_and_round_restarts() -> None:
-    slow_monitor = tcp(2, interval_s=100.0)
+    slow_monitor = tcp_monitor(2, interval_s=100.0)
     hangs_until = 10.0
     sim = ScheduleSim(
-        monitor_list(tcp(1), slow_monitor),
-        lambda m, at: None if m == tcp(1) and at < hangs_until else (SUCCESS, 0.01),
+        monitor_list(tcp_monitor(1), slow_monitor),
+        lambda m, at: None if m == tcp_monitor(1) and at < hangs_until else (SUCCESS, 0.01),
     )
     sim.run_until(9.5)
     assert sim.schedule.report.votes == bytes([DOWN, UP])
@@ -508,17 +522,17 @@ def test_checks_discarded_by_stall_are_rerun_and_round_restarts() -> None:
     assert not sim.is_complete()
     assert sim.schedule.report.votes == bytes([DOWN, UP])  # what was known stays
     sim.step()
-    assert sim.starts[tcp(1)][-1] == 10.0
+    assert sim.start_times[tcp_monitor(1)][-1] == 10.0
     sim.run_until(11.1)
     assert sim.is_complete()
-    assert [start >= 10.0 for start in sim.starts[slow_monitor]] == [False, True]
+    assert [start >= 10.0 for start in sim.start_times[slow_monitor]] == [False, True]
     assert sim.schedule.counts.discarded == 1
 
 
 def test_local_processing_delay_does_not_count_toward_timeout() -> None:
     """Rule 3.2 of `safety.md`."""
     schedule = Schedule(10)
-    schedule.set_monitors(monitor_list(tcp(1, timeout_s=0.5)), 0.0)
+    schedule.set_monitors(monitor_list(tcp_monitor(1, timeout_s=0.5)), 0.0)
     _, (check,) = schedule.process_due(0.0)
     check.handle = handle = FakeRunningCheck()
     handle.delayed_s = 0.5
@@ -530,9 +544,9 @@ def test_local_processing_delay_does_not_count_toward_timeout() -> None:
 
 def test_hung_server_is_down_after_one_timeout_although_its_check_was_delayed_locally() -> None:
     """Every TLS handshake is delayed a little, because it waits for its turn on the CPU."""
-    monitor = tcp(1, interval_s=10.0, timeout_s=10.0)
+    monitor = tcp_monitor(1, interval_s=10.0, timeout_s=10.0)
     sim = ScheduleSim(monitor_list(monitor), lambda _, at: None if at > 5 else (SUCCESS, 0.01))
-    while sim.starts.get(monitor, [0.0])[-1] <= 5:
+    while sim.start_times.get(monitor, [0.0])[-1] <= 5:
         sim.run_until(sim.now + 0.01)
     hung_at = sim.now
     sim.handles[-1].delayed_s = 0.002
@@ -542,7 +556,7 @@ def test_hung_server_is_down_after_one_timeout_although_its_check_was_delayed_lo
 
 def test_second_stall_does_not_restart_round_again() -> None:
     """Rule 3.2 of `safety.md`."""
-    monitors = [tcp(n, interval_s=100.0) for n in (1, 2, 3)]
+    monitors = [tcp_monitor(n, interval_s=100.0) for n in (1, 2, 3)]
     sim = ScheduleSim(monitor_list(*monitors), always_up)
     sim.run_until(10.0)
     assert sim.is_complete()
@@ -555,7 +569,7 @@ def test_second_stall_does_not_restart_round_again() -> None:
 
 
 def test_check_discarded_by_stall_does_not_change_vote() -> None:
-    sim = ScheduleSim(monitor_list(tcp(1, fall=1)), always_up)
+    sim = ScheduleSim(monitor_list(tcp_monitor(1, fall=1)), always_up)
     sim.run_until(4.5)
     sim.schedule.process_due(5.0)
     assert sim.schedule.concurrency.in_flight == 1
@@ -566,7 +580,7 @@ def test_check_discarded_by_stall_does_not_change_vote() -> None:
 
 def test_after_a_stall_a_check_gets_at_least_a_second_more() -> None:
     """Rule 3.2: a packet that was lost during the stall is retransmitted after a second."""
-    sim = ScheduleSim(monitor_list(tcp(1, timeout_s=0.5)), no_response)
+    sim = ScheduleSim(monitor_list(tcp_monitor(1, timeout_s=0.5)), no_response)
     sim.run_until(0.1)
     sim.schedule.record_stall(0.1, 0.1)
     sim.run_until(1.49)
@@ -576,7 +590,7 @@ def test_after_a_stall_a_check_gets_at_least_a_second_more() -> None:
 
 
 def test_stale_votes_become_unknown() -> None:
-    sim = ScheduleSim(monitor_list(tcp(1)), always_up)
+    sim = ScheduleSim(monitor_list(tcp_monitor(1)), always_up)
     sim.run_until(1.0)
     sim.schedule.report.expire_votes(45.0, 40.0)
     assert sim.schedule.report.votes == bytes([UP])
@@ -588,7 +602,7 @@ def test_stale_votes_become_unknown() -> None:
 
 def test_rescheduled_timers_use_bounded_memory() -> None:
     schedule = Schedule(10)
-    schedule.set_monitors(monitor_list(tcp(1, interval_s=3600.0, fall=100)), 0.0)
+    schedule.set_monitors(monitor_list(tcp_monitor(1, interval_s=3600.0, fall=100)), 0.0)
     now = 0.0
     for _ in range(20_000):
         now = max(now, schedule.next_at())
@@ -606,22 +620,27 @@ def test_zero_concurrency_is_rejected() -> None:
 
 
 def test_recheck_runs_immediately_or_after_running_check() -> None:
-    slow_monitor, hung_monitor = tcp(1, interval_s=100.0), tcp(2, interval_s=100.0, timeout_s=5.0)
+    slow_monitor, hung_monitor = (
+        tcp_monitor(1, interval_s=100.0),
+        tcp_monitor(2, interval_s=100.0, timeout_s=5.0),
+    )
     sim = ScheduleSim(
         monitor_list(slow_monitor, hung_monitor),
         lambda m, at: (SUCCESS, 0.01 if m is slow_monitor else 4.0),
     )
     sim.run_until(1.0)
-    for monitor in (slow_monitor, hung_monitor, tcp(3)):
+    for monitor in (slow_monitor, hung_monitor, tcp_monitor(3)):
         sim.schedule.recheck(monitor, 1.0)
     sim.run_until(20.0)
-    assert sim.starts[slow_monitor][1:] == [1.0]
-    assert [start - sim.starts[hung_monitor][0] for start in sim.starts[hung_monitor][1:]] == [4.0]
+    assert sim.start_times[slow_monitor][1:] == [1.0]
+    assert [
+        start - sim.start_times[hung_monitor][0] for start in sim.start_times[hung_monitor][1:]
+    ] == [4.0]
     assert sim.schedule.counts.rechecks == 2
 
 
 def test_rechecks_are_limited_in_number() -> None:
-    monitors = [tcp(n, interval_s=10.0) for n in range(1, 3001)]
+    monitors = [tcp_monitor(n, interval_s=10.0) for n in range(1, 3001)]
     sim = ScheduleSim(monitor_list(*monitors), always_up)
     sim.run_until(20.0)
     baseline = sim.schedule.counts.started
@@ -639,8 +658,8 @@ def test_rechecks_are_limited_in_number() -> None:
 
 def test_failed_recheck_triggers_rechecks_of_same_address() -> None:
     """Safety rule 4.11: the suspicion itself counts for nothing."""
-    names = [tcp(1, interval_s=100.0 + n) for n in range(5)]
-    other_host = tcp(2, interval_s=100.0)
+    names = [tcp_monitor(1, interval_s=100.0 + n) for n in range(5)]
+    other_host = tcp_monitor(2, interval_s=100.0)
     is_up = True
     sim = ScheduleSim(
         monitor_list(*names, other_host), lambda m, at: (SUCCESS if is_up else REFUSED, 0.001)
@@ -649,7 +668,7 @@ def test_failed_recheck_triggers_rechecks_of_same_address() -> None:
     probe = sim.schedule.probes[names[0]]
     sim.schedule.recheck_suspect(probe, 5.0)
     sim.run_until(6.0)
-    assert [len(sim.starts[monitor]) for monitor in names] == [2, 1, 1, 1, 1]
+    assert [len(sim.start_times[monitor]) for monitor in names] == [2, 1, 1, 1, 1]
     is_up = False
     sim.schedule.recheck_suspect(probe, 6.0)
     sim.run_until(6.2)
@@ -668,19 +687,19 @@ def test_refused_connection_triggers_rechecks_of_same_address() -> None:
         lambda m, at: (REFUSED if m is not other_host and at >= closed_at else SUCCESS, 0.001),
     )
     sim.run_until(closed_at)
-    starts_before = sim.starts[other_host].copy()
+    starts_before = sim.start_times[other_host].copy()
     sim.run_until(closed_at + 2.0)
-    first_at = min(start for name in names for start in sim.starts[name] if start >= closed_at)
+    first_at = min(start for name in names for start in sim.start_times[name] if start >= closed_at)
     down_at = min(time_s for time_s, votes, _ in sim.reports if votes == bytes([DOWN] * 9 + [UP]))
     assert FAILURE_GAP_S < down_at - first_at < 3 * FAILURE_GAP_S
     assert sim.schedule.counts.rechecks == len(names) - 1
-    assert sim.starts[other_host] == starts_before
+    assert sim.start_times[other_host] == starts_before
 
 
 @pytest.mark.parametrize("hint", ["the end of a held connection", "another agent"])
 def test_recheck_hint_does_not_count_as_failure(hint: str) -> None:
     """Rule 4.11: two checks must still fail."""
-    monitor = tcp(1, interval_s=100.0)
+    monitor = tcp_monitor(1, interval_s=100.0)
     sim = ScheduleSim(
         monitor_list(monitor), lambda m, at: (REFUSED if 5.0 <= at < 5.01 else SUCCESS, 0.001)
     )
@@ -690,14 +709,14 @@ def test_recheck_hint_does_not_count_as_failure(hint: str) -> None:
     else:
         sim.schedule.recheck_suspect(sim.schedule.probes[monitor], 5.0)
     sim.run_until(10.0)
-    assert len(sim.starts[monitor]) == 3
+    assert len(sim.start_times[monitor]) == 3
     assert bytes([DOWN]) not in [votes for _, votes, _ in sim.reports]
 
 
 @pytest.mark.parametrize("outage_s", [0.001, 0.02, 0.049])
 def test_brief_interruption_causes_no_down_vote(outage_s: float) -> None:
     """Safety rule 4.11. Whenever it begins, however it falls among the regular checks."""
-    monitor = tcp(1)
+    monitor = tcp_monitor(1)
     for tenth in range(20):
         began_at = 10.0 + tenth / 20
         sim = ScheduleSim(
@@ -718,7 +737,7 @@ def test_brief_interruption_causes_no_down_vote(outage_s: float) -> None:
 def failing_sim(responder: Responder, *, fall: int = 2) -> ScheduleSim:
     """Simulate an endpoint that responds in 10 ms for 10.5 s, and then with ``responder``."""
     return ScheduleSim(
-        monitor_list(tcp(1, fall=fall)),
+        monitor_list(tcp_monitor(1, fall=fall)),
         lambda m, at: (SUCCESS, 0.01) if at < 10.5 else responder(m, at),
     )
 
@@ -731,7 +750,7 @@ def test_healthy_host_that_stops_responding_gets_two_overlapping_checks(fall: in
     assert sim.reports[-1][1] == bytes([UP]), "told, so that others look as well"
     sim.run_until(20.0)
     (down_at,) = [time_s for time_s, votes, _ in sim.reports if votes == bytes([DOWN])]
-    starts = [start for start in sim.starts[tcp(1, fall=fall)] if start > 10.5]
+    starts = [start for start in sim.start_times[tcp_monitor(1, fall=fall)] if start > 10.5]
     assert down_at - starts[0] <= {1: 1.01, 2: 1.07, 3: 2.2}[fall]
     assert down_at >= starts[fall - 1] + 1.0, "each check has its whole time-out"
     assert sim.schedule.concurrency.in_flight == 2, (
@@ -743,7 +762,7 @@ def test_healthy_host_that_stops_responding_gets_two_overlapping_checks(fall: in
 def test_failure_suspected_by_other_agent_is_not_reported_early_again(responder: Responder) -> None:
     sim = failing_sim(responder)
     sim.run_until(10.6)
-    sim.schedule.recheck_if_up(tcp(1), sim.now)
+    sim.schedule.recheck_if_up(tcp_monitor(1), sim.now)
     sim.run_until(12.5)
     assert [votes for time_s, votes, _ in sim.reports if time_s > 10.5] == [bytes([DOWN])]
 
@@ -754,8 +773,8 @@ def test_failure_suspected_by_other_agent_is_not_reported_early_again(responder:
 def test_early_reports_of_lost_packets_decrease_with_monitor_count(
     monitors: int, reports_min: int, reports_max: int
 ) -> None:
-    lossy_monitors = [tcp(n) for n in range(1, 41)]
-    other_monitors = [tcp(n, interval_s=100.0) for n in range(41, monitors + 1)]
+    lossy_monitors = [tcp_monitor(n) for n in range(1, 41)]
+    other_monitors = [tcp_monitor(n, interval_s=100.0) for n in range(41, monitors + 1)]
     lost_at = {monitor: 10.0 + i / 4 for i, monitor in enumerate(lossy_monitors)}
 
     def respond(monitor: Monitor, now: float) -> tuple[CheckResult, float]:
@@ -797,14 +816,14 @@ def test_scheduler_step_just_before_timeout_terminates() -> None:
     """Near a power of two, adding `EARLY_MARGIN_S` makes the two instants equal."""
     began_at, just_before = 6.999999897652189, 7.999999897652188
     schedule = Schedule(10)
-    schedule.set_monitors(monitor_list(tcp(1)), began_at)
+    schedule.set_monitors(monitor_list(tcp_monitor(1)), began_at)
     for now in (began_at, began_at + 0.5, just_before, just_before + EARLY_MARGIN_S):
         schedule.process_due(now)
     assert schedule.counts.timed_out == 1
 
 
 def test_consistently_slow_endpoint_gets_no_overlapping_checks() -> None:
-    sim = ScheduleSim(monitor_list(tcp(1)), lambda m, at: (SUCCESS, 0.4))
+    sim = ScheduleSim(monitor_list(tcp_monitor(1)), lambda m, at: (SUCCESS, 0.4))
     sim.run_until(30.5)
     assert sim.schedule.counts.started <= 32
 
@@ -813,7 +832,7 @@ def test_consistently_slow_endpoint_gets_no_overlapping_checks() -> None:
 def test_every_check_that_began_is_ended_or_cancelled(seed: int) -> None:
     rng = random.Random(seed)
     handles: list[FakeRunningCheck] = []
-    monitors = [tcp(n, fall=rng.randint(1, 3)) for n in range(1, 30)]
+    monitors = [tcp_monitor(n, fall=rng.randint(1, 3)) for n in range(1, 30)]
 
     def respond(monitor: Monitor, now: float) -> tuple[CheckResult, float] | None:
         result = rng.choice((SUCCESS, SUCCESS, SUCCESS, REFUSED, not_checked("no port left")))
@@ -858,7 +877,7 @@ def measure_recovery(outage_s: float, protocol: str = "tcp", **options: float) -
     sim.run_until(100.0 + outage_s + 100.0)
     up_at, votes, _ = sim.reports[-1]
     assert votes == bytes([UP])
-    refusals = [start for start in sim.starts[monitor] if int(start) in outage]
+    refusals = [start for start in sim.start_times[monitor] if int(start) in outage]
     return up_at - (100.0 + outage_s), len(refusals)
 
 
@@ -881,13 +900,13 @@ def test_high_rise_and_exec_checks_get_no_fast_recovery_polling() -> None:
 
 
 def test_recovery_polling_of_refusing_hosts_is_capped_at_100_per_second() -> None:
-    monitors = [tcp(n, interval_s=20.0) for n in range(1, 1001)]
+    monitors = [tcp_monitor(n, interval_s=20.0) for n in range(1, 1001)]
     sim = ScheduleSim(monitor_list(*monitors), lambda m, at: (REFUSED, 0.001))
     sim.run_until(100.0)
-    starts = [start for times in sim.starts.values() for start in times]
+    starts = [start for times in sim.start_times.values() for start in times]
     per_second = Counter(int(start) for start in starts if start >= 10.0)
     assert max(per_second.values()) <= 100 + 1000 / 20 + 10
-    assert all(len(times) >= 8 for times in sim.starts.values())
+    assert all(len(times) >= 8 for times in sim.start_times.values())
 
 
 def test_recovery_of_unresponsive_host_is_detected_quickly() -> None:
@@ -900,7 +919,7 @@ def test_recovery_of_unresponsive_host_is_detected_quickly() -> None:
             def respond(_: Monitor, at: float, recovers_at: float = recovers_at) -> TimedResult:
                 return None if 100.0 <= at < recovers_at else (SUCCESS, 0.001)
 
-            monitor = tcp(1, interval_s=interval_s)
+            monitor = tcp_monitor(1, interval_s=interval_s)
             sim = ScheduleSim(monitor_list(monitor), respond)
             sim.run_until(199.5)
             up_at, votes, _ = sim.reports[-1]
@@ -913,18 +932,18 @@ def test_recovery_of_unresponsive_host_is_detected_quickly() -> None:
 
 @pytest.mark.parametrize("back_at", [130.0, 130.25, 130.5, 130.75])
 def test_recovery_of_many_unresponsive_hosts_is_detected_quickly(back_at: float) -> None:
-    monitors = monitor_list(*map(tcp, range(1, 21)))
+    monitors = monitor_list(*map(tcp_monitor, range(1, 21)))
     sim = ScheduleSim(monitors, lambda m, at: None if 100.0 <= at < back_at else (SUCCESS, 0.001))
     sim.run_until(back_at + 0.6)
     assert sim.schedule.report.votes == bytes([UP]) * 20
 
 
 def test_recovery_polling_of_unresponsive_hosts_is_capped_at_100_per_second() -> None:
-    monitors = [tcp(n, interval_s=10.0) for n in range(1, 1001)]
+    monitors = [tcp_monitor(n, interval_s=10.0) for n in range(1, 1001)]
     sim = ScheduleSim(monitor_list(*monitors), lambda m, at: (SUCCESS, 0.001) if at < 20 else None)
     sim.run_until(60.0)
     starts = Counter(
-        int(start) for times in sim.starts.values() for start in times if start >= 35.0
+        int(start) for times in sim.start_times.values() for start in times if start >= 35.0
     )
     assert max(starts.values()) <= 1000 / 10 + 100 + 10
     assert sim.schedule.report.votes == bytes([DOWN]) * 1000
@@ -932,14 +951,14 @@ def test_recovery_polling_of_unresponsive_hosts_is_capped_at_100_per_second() ->
 
 def test_hanging_server_and_exec_check_get_no_overlapping_checks() -> None:
     command = Monitor("exec", "192.0.2.1", 80, "/check")
-    for monitor, connects in ((tcp(1), True), (command, False)):
+    for monitor, connects in ((tcp_monitor(1), True), (command, False)):
         sim = ScheduleSim(
             monitor_list(monitor),
             lambda m, at: (SUCCESS, 0.001) if at < 20 else None,
             connects=connects,
         )
         sim.run_until(60.0)
-        assert len([start for start in sim.starts[monitor] if start >= 30]) <= 31
+        assert len([start for start in sim.start_times[monitor] if start >= 30]) <= 31
 
 
 @pytest.mark.parametrize("status", [429, 503])
@@ -983,7 +1002,7 @@ def test_server_that_greets_after_the_timeout_stays_up() -> None:
 
 
 def test_wrong_response_is_reported_instead_of_the_timeout() -> None:
-    sim = ScheduleSim(monitor_list(tcp(1)), no_response, connects=True)
+    sim = ScheduleSim(monitor_list(tcp_monitor(1)), no_response, connects=True)
     sim.run_until(0.5)
     sim.handles[0].failure_so_far = failed("wrong")
     sim.run_until(1.02)
@@ -999,7 +1018,7 @@ def test_page_is_checked_at_once_when_its_host_is_reachable_again(recovers_at: f
     def respond(_: Monitor, now: float) -> TimedResult:
         return None if 15 < now < recovers_at else (SUCCESS, 0.01)
 
-    sim = ScheduleSim(monitor_list(PAGE_MONITOR, tcp(1)), respond)
+    sim = ScheduleSim(monitor_list(PAGE_MONITOR, tcp_monitor(1)), respond)
     sim.run_until(80.1)
     assert first_vote_at(sim, 0, DOWN, 0) < recovers_at
     assert first_vote_at(sim, 0, UP, recovers_at) < recovers_at + 1
@@ -1024,13 +1043,14 @@ def test_page_that_stays_down_returns_to_its_interval() -> None:
         connects=True,
     )
     sim.run_until(800)
-    assert len([start for start in sim.starts[PAGE_MONITOR] if 695 < start < 795]) == 10
+    assert len([start for start in sim.start_times[PAGE_MONITOR] if 695 < start < 795]) == 10
 
 
 def test_page_that_never_passed_waits_for_its_port_check_instead_of_being_retried() -> None:
     sim = ScheduleSim(
-        monitor_list(PAGE_MONITOR, tcp(1)), lambda _, at: (REFUSED if at < 35 else SUCCESS, 0.01)
+        monitor_list(PAGE_MONITOR, tcp_monitor(1)),
+        lambda _, at: (REFUSED if at < 35 else SUCCESS, 0.01),
     )
     sim.run_until(40)
-    assert len([start for start in sim.starts[PAGE_MONITOR] if 5 < start < 35]) == 3
+    assert len([start for start in sim.start_times[PAGE_MONITOR] if 5 < start < 35]) == 3
     assert first_vote_at(sim, 0, UP, 35) < 35.5

@@ -19,7 +19,7 @@ from trio.testing import MockClock
 from dnslb.compat.reasons import decode_reason
 from dnslb.decide.events_and_actions import DeadlineReached, LoopStalled, ReportArrived
 from dnslb.model.checks.monitor import Monitor
-from dnslb.model.votes.health import DOWN, LONG_STALL_S, STALL_S, Report
+from dnslb.model.votes.health import DOWN, LONG_STALL_S, STALL_THRESHOLD_S, Report
 from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.prober import Prober
@@ -32,26 +32,26 @@ FAST_IP, SLOW_IP, REFUSING_IP, HUNG_IP = "192.0.2.1", "192.0.2.2", "192.0.2.3", 
 HEALTHY_IPS, FAILING_IPS = (FAST_IP, SLOW_IP), (REFUSING_IP, HUNG_IP)
 REFUSED = CheckResult(False, decode_reason("connection refused"))
 RETRANSMIT_S = 1.0
-RAN_S_MAX = 7.0
+RUN_TIME_S_MAX = 7.0
 """Two checks of an unresponsive endpoint, each with the extra second that a stall grants."""
 
 
-class Machine(NamedTuple):
+class StallPattern(NamedTuple):
     """The ranges of seconds for which the machine runs, and for which it then stalls."""
 
-    runs: tuple[float, float]
-    stalls: tuple[float, float]
+    run_range_s: tuple[float, float]
+    stall_range_s: tuple[float, float]
     loses_packets: bool = False
 
 
-MACHINES = {
-    "short of CPU": Machine((0.0, 0.3), (0.05, 0.5)),
-    "always busy": Machine((0.0, 0.001), (0.11, 0.4)),
-    "every 0.3 s": Machine((0.2, 0.4), (0.15, 1.9)),
-    "suspended": Machine((4.0, 9.0), (2.0, 40.0)),
-    "long and often": Machine((1.5, 3.0), (2.0, 6.0)),
-    "hardly ever awake": Machine((0.2, 0.9), (2.0, 6.0)),
-    "moved to another host": Machine((4.0, 9.0), (0.1, 5.0), loses_packets=True),
+STALL_PATTERNS = {
+    "short of CPU": StallPattern((0.0, 0.3), (0.05, 0.5)),
+    "always busy": StallPattern((0.0, 0.001), (0.11, 0.4)),
+    "every 0.3 s": StallPattern((0.2, 0.4), (0.15, 1.9)),
+    "suspended": StallPattern((4.0, 9.0), (2.0, 40.0)),
+    "long and often": StallPattern((1.5, 3.0), (2.0, 6.0)),
+    "hardly ever awake": StallPattern((0.2, 0.9), (2.0, 6.0)),
+    "moved to another host": StallPattern((4.0, 9.0), (0.1, 5.0), loses_packets=True),
 }
 
 
@@ -132,11 +132,11 @@ class Endpoints:
 class Site:
     """One instance with its own checks, on a machine that stalls.
 
-    ``ran_s`` is its running time since the endpoints failed, plus a little for each stall.
+    ``run_time_s`` is its running time since the endpoints failed, plus a little for each stall.
     """
 
-    def __init__(self, machine: Machine, seed: int, clock: MockClock) -> None:
-        self._machine = machine
+    def __init__(self, machine: StallPattern, seed: int, clock: MockClock) -> None:
+        self._stall_pattern = machine
         self._rng = random.Random(seed)
         self._mock_clock = clock
         self._clock = FakeClock()
@@ -145,7 +145,7 @@ class Site:
         )
         self.has_failed = False
         self.losses = 0
-        self.ran_s = 0.0
+        self.run_time_s = 0.0
         self._prober = Prober(
             "a1",
             clock=self._clock,
@@ -164,7 +164,9 @@ class Site:
                 await self._inject_stalls()
             self.has_failed = True
             while self.sim.dns(NAME) != HEALTHY_IPS:
-                assert self.ran_s < RAN_S_MAX, f"{self.sim.dns(NAME)} after {self.ran_s} s"
+                assert self.run_time_s < RUN_TIME_S_MAX, (
+                    f"{self.sim.dns(NAME)} after {self.run_time_s} s"
+                )
                 await self._inject_stalls()
             for _ in range(20):
                 await self._inject_stalls()
@@ -173,16 +175,16 @@ class Site:
 
     async def _inject_stalls(self) -> None:
         """Alternate between running and stalling."""
-        runs_s = self._rng.uniform(*self._machine.runs)
+        runs_s = self._rng.uniform(*self._stall_pattern.run_range_s)
         await trio.sleep(runs_s)
-        stalled_s = self._rng.uniform(*self._machine.stalls)
+        stalled_s = self._rng.uniform(*self._stall_pattern.stall_range_s)
         self._mock_clock.jump(stalled_s)
-        self.losses += self._machine.loses_packets
-        if stalled_s > STALL_S:
+        self.losses += self._stall_pattern.loses_packets
+        if stalled_s > STALL_THRESHOLD_S:
             if stalled_s >= LONG_STALL_S:
                 self._prober.discard_in_flight()
             self._feed(LoopStalled(stalled_s, self._clock.now().mono))
-        self.ran_s += (runs_s + min(stalled_s, 0.05)) * self.has_failed
+        self.run_time_s += (runs_s + min(stalled_s, 0.05)) * self.has_failed
         assert set(HEALTHY_IPS) <= set(self.sim.dns(NAME)) or not self.has_failed
 
     async def _deliver(self, report: Report) -> None:
@@ -207,10 +209,10 @@ class Site:
 @pytest.mark.parametrize(
     "seed", [*range(2), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 10))]
 )
-@pytest.mark.parametrize("machine", MACHINES)
+@pytest.mark.parametrize("machine", STALL_PATTERNS)
 async def test_stalls_neither_cause_nor_indefinitely_delay_withdrawals(
     machine: str, seed: int, mock_clock: MockClock
 ) -> None:
     """Rule 3.2 of `safety.md`."""
     mock_clock.autojump_threshold = 0
-    await Site(MACHINES[machine], seed, mock_clock).run()
+    await Site(STALL_PATTERNS[machine], seed, mock_clock).run()

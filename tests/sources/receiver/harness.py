@@ -18,14 +18,14 @@ from dnslb.net.clock import Clock
 from dnslb.net.http.server_connection import HttpLimits, RejectionReason
 from dnslb.net.tls import TlsFiles, client_context
 from dnslb.net.watchable import Watchable
-from dnslb.sources.receiver.receiver import LIMITS, HealthdReceiver
+from dnslb.sources.receiver.receiver import HTTP_LIMITS, HealthdReceiver
 from tests.doubles.pki import Authority
 from tests.patience import WAIT_TIMEOUT_S
 
-HTTP = Monitor("http", "10.0.0.1", 80)
-TCP = Monitor("tcp", "10.0.0.1", 80)
+HTTP_MONITOR = Monitor("http", "10.0.0.1", 80)
+TCP_MONITOR = Monitor("tcp", "10.0.0.1", 80)
 IPV6 = Monitor("tcp", "2001:db8::1", 443)
-BLANK = {"IP": "", "Port": 0, "Healthy": False, "Message": "", "DidChange": False}
+EMPTY_STATUS = {"IP": "", "Port": 0, "Healthy": False, "Message": "", "DidChange": False}
 
 
 def monitor_list(*monitors: Monitor) -> MonitorList:
@@ -40,7 +40,9 @@ def status(monitor: Monitor, healthy: bool, **extra_fields: object) -> dict[str,
 class ReceiverHarness:
     """A receiver, its delivered reports, and the credentials for connecting to it."""
 
-    def __init__(self, directory: Path, *monitors: Monitor, limits: HttpLimits = LIMITS) -> None:
+    def __init__(
+        self, directory: Path, *monitors: Monitor, limits: HttpLimits = HTTP_LIMITS
+    ) -> None:
         self.authority = Authority(directory / "ca")
         self.untrusted_ca = Authority(directory / "stranger")
         self.server_files = self.authority.issue("127.0.0.1", "localhost", name="server")
@@ -88,7 +90,7 @@ class ReceiverHarness:
 
 
 @asynccontextmanager
-async def running(server: ReceiverHarness) -> AsyncIterator[ReceiverHarness]:
+async def running_receiver(server: ReceiverHarness) -> AsyncIterator[ReceiverHarness]:
     await server.receiver.open()
     with trio.fail_after(WAIT_TIMEOUT_S):
         async with trio.open_nursery() as nursery:

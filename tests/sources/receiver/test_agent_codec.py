@@ -18,22 +18,30 @@ from dnslb.sources.receiver.codec import (
     STATUSES_BYTES_MAX,
     FetchedMonitorList,
     WireMonitors,
-    read_monitors,
+    parse_monitors,
     write_statuses,
 )
 from tests.reasons import decode_reasons, reason_texts
-from tests.sources.statuses import BLANK, BODIES, HTTP, IPV6, OTHER_TCP, TCP, wire
+from tests.sources.statuses import (
+    BODIES,
+    EMPTY_STATUS,
+    HTTP_MONITOR,
+    IPV6,
+    OTHER_TCP,
+    TCP_MONITOR,
+    to_wire,
+)
 
 
 def round_trip(monitors: WireMonitors, *, rich: bool) -> FetchedMonitorList:
-    return read_monitors(monitors.rich_body if rich else monitors.legacy_body, is_rich=rich)
+    return parse_monitors(monitors.rich_body if rich else monitors.legacy_body, is_rich=rich)
 
 
 @pytest.mark.parametrize("is_rich", [True, False])
 def test_monitor_list_and_statuses_survive_round_trip(is_rich: bool) -> None:
-    monitors = wire(HTTP, TCP, OTHER_TCP, slots=(0, 1, 0, 2))
+    monitors = to_wire(HTTP_MONITOR, TCP_MONITOR, OTHER_TCP, slots=(0, 1, 0, 2))
     agent_list = round_trip(monitors, rich=is_rich)
-    assert agent_list.monitors.monitors == (HTTP, TCP, OTHER_TCP)
+    assert agent_list.monitors.monitors == (HTTP_MONITOR, TCP_MONITOR, OTHER_TCP)
     body = write_statuses(
         agent_list, bytes([DOWN, UP, UNKNOWN]), decode_reasons({0: "refused"}), changed_indexes={0}
     )
@@ -45,19 +53,19 @@ def test_monitor_list_and_statuses_survive_round_trip(is_rich: bool) -> None:
 
 def test_rich_monitor_survives_round_trip() -> None:
     monitor = Monitor("https", "2001:db8::1", 443, "/r", 2.0, 0.3, "example.org", (204, 204), 1, 5)
-    assert round_trip(wire(monitor), rich=True).monitors.monitors == (monitor,)
+    assert round_trip(to_wire(monitor), rich=True).monitors.monitors == (monitor,)
 
 
 def test_hold_setting_survives_round_trip_and_default_keeps_digests() -> None:
     """The default adds nothing to the wire format or to digests."""
-    defaults = wire(Monitor("http", "192.0.2.1", 80), Monitor("tcp", "192.0.2.1", 80))
+    defaults = to_wire(Monitor("http", "192.0.2.1", 80), Monitor("tcp", "192.0.2.1", 80))
     assert b"hold" not in defaults.rich_body
     assert [monitor.id for monitor in defaults.monitors.monitors] == [
         "cab12274a25b",
         "0dc9dd364767",
     ]
     assert not any("hold" in monitor.fingerprint() for monitor in defaults.monitors.monitors)
-    explicit_list = wire(
+    explicit_list = to_wire(
         Monitor("http", "192.0.2.1", 80, hold=False), Monitor("tcp", "192.0.2.1", 80, hold=True)
     )
     assert round_trip(explicit_list, rich=True).monitors == explicit_list.monitors
@@ -77,10 +85,12 @@ def test_http_options_survive_round_trip_and_older_agents_skip_such_checks() -> 
         for host in ("192.0.2.1", "192.0.2.2")
     )
     ranges = Monitor("http", "192.0.2.3", 80, expect=(200, 299, 401, 401))
-    sent_list = wire(HTTP, monitor_a, monitor_b, ranges)
+    sent_list = to_wire(HTTP_MONITOR, monitor_a, monitor_b, ranges)
     agent_list = round_trip(sent_list, rich=True)
     assert agent_list.problems == ()
-    assert agent_list.ids == tuple(monitor.id for monitor in (HTTP, monitor_a, monitor_b, ranges))
+    assert agent_list.ids == tuple(
+        monitor.id for monitor in (HTTP_MONITOR, monitor_a, monitor_b, ranges)
+    )
     for actual, expected in zip(
         agent_list.monitors.monitors[1:3], (monitor_a, monitor_b), strict=True
     ):
@@ -102,25 +112,27 @@ def test_http_options_survive_round_trip_and_older_agents_skip_such_checks() -> 
 
 
 def test_certificate_expiry_survives_round_trip() -> None:
-    monitors = wire(HTTP, TCP, OTHER_TCP)
+    monitors = to_wire(HTTP_MONITOR, TCP_MONITOR, OTHER_TCP)
     agent_list = round_trip(monitors, rich=True)
     body = write_statuses(agent_list, bytes([UP] * 3), {}, is_complete=True, expiries={1: 1.8e9})
-    assert monitors.match(body, is_rich=True).expiring == {1: 1.8e9}
+    assert monitors.match(body, is_rich=True).cert_expiries == {1: 1.8e9}
     assert body.count(b"Expires") == 1
     for bad_expiry in (b"-1", b"253402300800", b"9" * 30):
-        assert not monitors.match(body.replace(b"1800000000", bad_expiry), is_rich=True).expiring
+        assert not monitors.match(
+            body.replace(b"1800000000", bad_expiry), is_rich=True
+        ).cert_expiries
 
 
 def test_published_names_survive_round_trip() -> None:
     names = (("www.example.org", "192.0.2.1"), ())
-    listing = MonitorList((HTTP, TCP), (0, 1), names)
+    listing = MonitorList((HTTP_MONITOR, TCP_MONITOR), (0, 1), names)
     assert round_trip(WireMonitors(listing), rich=True).monitors == listing
-    assert round_trip(wire(HTTP, TCP), rich=True).monitors.names == ()
+    assert round_trip(to_wire(HTTP_MONITOR, TCP_MONITOR), rich=True).monitors.names == ()
 
 
 def test_legacy_statuses_have_exactly_the_form_of_the_go_agent() -> None:
     none_monitor = Monitor("none", "10.0.0.3", 1)
-    agent_list = round_trip(wire(HTTP, OTHER_TCP, none_monitor, TCP), rich=False)
+    agent_list = round_trip(to_wire(HTTP_MONITOR, OTHER_TCP, none_monitor, TCP_MONITOR), rich=False)
     body = write_statuses(
         agent_list,
         bytes([UP, DOWN, UP, UNKNOWN]),
@@ -137,7 +149,7 @@ def test_legacy_statuses_have_exactly_the_form_of_the_go_agent() -> None:
 
 def test_inconclusive_check_is_distinguished_from_pending_check() -> None:
     """An agent without IPv6 never knows of SIX; its reports are complete all the same."""
-    monitors = wire(HTTP, IPV6)
+    monitors = to_wire(HTTP_MONITOR, IPV6)
     agent_list = round_trip(monitors, rich=True)
     votes = bytes([UP, UNKNOWN])
     report = monitors.match(write_statuses(agent_list, votes, {}, is_complete=True), is_rich=True)
@@ -147,7 +159,7 @@ def test_inconclusive_check_is_distinguished_from_pending_check() -> None:
 
 
 def test_reason_for_unknown_is_sent_only_if_receiver_supports_it() -> None:
-    monitors = wire(HTTP, IPV6, TCP)
+    monitors = to_wire(HTTP_MONITOR, IPV6, TCP_MONITOR)
     agent_list = round_trip(monitors, rich=True)
     votes, reasons = bytes([UP, UNKNOWN, UNKNOWN]), decode_reasons({1: "no route"})
     body = write_statuses(agent_list, votes, reasons, is_complete=True, has_reasons=True)
@@ -159,25 +171,25 @@ def test_reason_for_unknown_is_sent_only_if_receiver_supports_it() -> None:
 
 
 def test_the_interval_is_for_legacy_lists_alone() -> None:
-    legacy_list = read_monitors(b'["tcp://10.0.0.1:80"]', is_rich=False, interval_s=5.0)
+    legacy_list = parse_monitors(b'["tcp://10.0.0.1:80"]', is_rich=False, interval_s=5.0)
     assert legacy_list.monitors.monitors[0].interval_s == 5.0
-    rich_list = read_monitors(
+    rich_list = parse_monitors(
         b'[{"id":"a","url":"tcp://10.0.0.1:80"}]', is_rich=True, interval_s=5.0
     )
     assert rich_list.monitors.monitors[0].interval_s == 1.0
 
 
 def test_unsupported_entry_does_not_affect_other_entries() -> None:
-    agent_list = read_monitors(b'["grpc://10.0.0.9:1","tcp://10.0.0.2:443"]', is_rich=False)
+    agent_list = parse_monitors(b'["grpc://10.0.0.9:1","tcp://10.0.0.2:443"]', is_rich=False)
     assert agent_list.entries == (None, 0)
     (problem,) = agent_list.problems
     assert problem.startswith(
         "monitor 1 is not checked: invalid endpoint 'grpc://10.0.0.9:1': unknown protocol 'grpc'"
     )
     body = write_statuses(agent_list, bytes([UP]), {})
-    assert json.loads(body)[0] == BLANK
+    assert json.loads(body)[0] == EMPTY_STATUS
     body = b'[{"id":"a","url":"tcp://10.0.0.2:443","rise":0},{"id":"b","url":"tcp://10.0.0.2:443"}]'
-    agent_list = read_monitors(body, is_rich=True)
+    agent_list = parse_monitors(body, is_rich=True)
     assert agent_list.problems == (
         "monitor 1 is not checked: invalid rise 0: must be between 1 and 100",
     )
@@ -198,7 +210,7 @@ def test_malformed_monitor_list_is_rejected_entirely(
     body: bytes, is_rich: bool, sentence: str
 ) -> None:
     with pytest.raises(SourceError) as exc_info:
-        read_monitors(body, is_rich=is_rich)
+        parse_monitors(body, is_rich=is_rich)
     assert str(exc_info.value).lower().startswith(sentence.lower())
 
 
@@ -206,7 +218,7 @@ def test_malformed_monitor_list_is_rejected_entirely(
 def test_arbitrary_bytes_yield_list_or_printable_error(body: bytes, is_rich: bool) -> None:
     sentence = ""
     try:
-        agent_list = read_monitors(body, is_rich=is_rich)
+        agent_list = parse_monitors(body, is_rich=is_rich)
         assert agent_list.entries.count(None) == len(agent_list.problems)
     except SourceError as error:
         sentence = str(error)
@@ -214,7 +226,7 @@ def test_arbitrary_bytes_yield_list_or_printable_error(body: bytes, is_rich: boo
 
 
 def test_mass_failure_report_fits_size_limit() -> None:
-    monitors = wire(*(Monitor("tcp", f"10.0.{n // 250}.{n % 250}", 80) for n in range(9000)))
+    monitors = to_wire(*(Monitor("tcp", f"10.0.{n // 250}.{n % 250}", 80) for n in range(9000)))
     agent_list = round_trip(monitors, rich=False)
     messages = dict.fromkeys(range(9000), Reason("other", "m" * MESSAGE_LENGTH_MAX))
     body = write_statuses(agent_list, bytes([DOWN]) * 9000, messages)

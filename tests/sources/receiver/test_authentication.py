@@ -21,12 +21,21 @@ from dnslb.net.http.server_connection import RejectionReason
 from dnslb.net.tls import TlsFiles, client_context
 from dnslb.sources.receiver import refusals
 from tests.patience import WAIT_TIMEOUT_S
-from tests.sources.receiver.harness import HTTP, IPV6, TCP, ReceiverHarness, running, status
+from tests.sources.receiver.harness import (
+    HTTP_MONITOR,
+    IPV6,
+    TCP_MONITOR,
+    ReceiverHarness,
+    running_receiver,
+    status,
+)
 
 
 @pytest.fixture
 async def server(tmp_path: Path) -> AsyncIterator[ReceiverHarness]:
-    async with running(ReceiverHarness(tmp_path, HTTP, TCP, IPV6)) as harness:
+    async with running_receiver(
+        ReceiverHarness(tmp_path, HTTP_MONITOR, TCP_MONITOR, IPV6)
+    ) as harness:
         yield harness
 
 
@@ -103,7 +112,7 @@ async def test_unconfigured_agent_is_rejected(server: ReceiverHarness, name: str
     """Not even the name under which healthd keeps its monitor list."""
     async with server.client(server.authority.issue(common_name=name), name) as client:
         for _ in range(3):
-            response = await client.post("", json=[status(HTTP, False)])
+            response = await client.post("", json=[status(HTTP_MONITOR, False)])
             assert response.status_code == 403
             assert (
                 response.text
@@ -112,7 +121,7 @@ async def test_unconfigured_agent_is_rejected(server: ReceiverHarness, name: str
         (alert,) = server.alerts._alerts.values()
         assert f"as agent {name}, a name that is not listed in `agents`" in alert.sentence
         server.agents = server.agents | {name}
-        assert (await client.post("", json=[status(HTTP, False)])).status_code == 200
+        assert (await client.post("", json=[status(HTTP_MONITOR, False)])).status_code == 200
         server.agents = server.agents - {name}
         assert (await client.get("")).status_code == 403
     assert server.receiver.counters["refused_not_configured"] == 4
@@ -124,14 +133,14 @@ async def test_certificate_from_dnslb_ca_needs_agent_role_to_vote(
     tmp_path: Path, role: Role
 ) -> None:
     """Each role has an owner who is called like a configured agent."""
-    server = ReceiverHarness(tmp_path, HTTP)
+    server = ReceiverHarness(tmp_path, HTTP_MONITOR)
     create_ca(tmp_path / "pki", 30, time.time())
     ca_file = server.authority.ca_file
     ca_file.write_bytes(ca_file.read_bytes() + (tmp_path / "pki" / "ca.crt").read_bytes())
     authority = OwnAuthority(tmp_path / "pki", time.time())
     cert_files = authority.issue_to_files(CertificateRequest("fra-1", role, ("127.0.0.1",)))
     agent = authority.issue_to_files(CertificateRequest("ams-1.example.org", "agent"))
-    async with running(server):
+    async with running_receiver(server):
         async with server.client(
             TlsFiles(ca_file, cert_files.cert, cert_files.key), "fra-1"
         ) as client:

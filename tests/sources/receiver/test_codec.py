@@ -14,24 +14,24 @@ from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from dnslb.sources.receiver.codec import CONTRADICTION_REASON, UNPRINTABLE_REASON, MatchedVotes
 from tests.reasons import decode_reasons, reason_texts
 from tests.sources.statuses import (
-    BLANK,
     BODIES,
-    HTTP,
+    EMPTY_STATUS,
+    HTTP_MONITOR,
     IPV6,
     OTHER_TCP,
-    READY,
-    TCP,
+    READY_MONITOR,
+    TCP_MONITOR,
     match_legacy,
     match_rich,
     status,
-    wire,
+    to_wire,
 )
 
 # ------------------------------------------------------------------------------------- lists
 
 
 def test_the_legacy_list_has_one_entry_per_endpoint_in_order() -> None:
-    monitors = wire(HTTP, OTHER_TCP, slots=(0, 1, 0))
+    monitors = to_wire(HTTP_MONITOR, OTHER_TCP, slots=(0, 1, 0))
     assert json.loads(monitors.legacy_body) == [
         "http://10.0.0.1:80",
         "tcp://10.0.0.2:443",
@@ -43,20 +43,20 @@ def test_the_legacy_list_has_one_entry_per_endpoint_in_order() -> None:
     "monitor",
     [
         IPV6,
-        READY,
+        READY_MONITOR,
         Monitor("http", "10.0.0.1", 80, host_header="www.example.org"),
         Monitor("http", "10.0.0.1", 80, expect=(200, 399)),
     ],
     ids=["IPv6", "path", "host header", "expected codes"],
 )
 def test_monitors_unsupported_by_legacy_agents_are_omitted_and_listed(monitor: Monitor) -> None:
-    monitors = wire(HTTP, monitor, OTHER_TCP)
+    monitors = to_wire(HTTP_MONITOR, monitor, OTHER_TCP)
     assert json.loads(monitors.legacy_body) == ["http://10.0.0.1:80", "tcp://10.0.0.2:443"]
     assert monitors.omitted_urls == (monitor.url,)
 
 
 def test_default_healthz_path_is_omitted_from_legacy_list() -> None:
-    monitors = wire(Monitor("http", "10.0.0.1", 80, path="/healthz"))
+    monitors = to_wire(Monitor("http", "10.0.0.1", 80, path="/healthz"))
     assert monitors.legacy_body == b'["http://10.0.0.1:80"]'
     assert monitors.omitted_urls == ()
 
@@ -74,7 +74,7 @@ def test_rich_list_has_each_monitor_once_with_all_settings() -> None:
         rise=3,
         fall=4,
     )
-    assert json.loads(wire(monitor, slots=(0, 0)).rich_body) == [
+    assert json.loads(to_wire(monitor, slots=(0, 0)).rich_body) == [
         {
             "id": monitor.id,
             "url": "https://[2001:db8::1]:8443/ready",
@@ -89,7 +89,7 @@ def test_rich_list_has_each_monitor_once_with_all_settings() -> None:
 
 
 def test_an_empty_configuration_is_an_empty_list() -> None:
-    assert wire().legacy_body == wire().rich_body == b"[]"
+    assert to_wire().legacy_body == to_wire().rich_body == b"[]"
 
 
 # -------------------------------------------------------------------------- legacy statuses
@@ -97,20 +97,26 @@ def test_an_empty_configuration_is_an_empty_list() -> None:
 
 def test_report_in_list_order_is_matched_by_position() -> None:
     report = match_legacy(
-        wire(HTTP, OTHER_TCP), status(HTTP, True, "success"), status(OTHER_TCP, False, "no")
+        to_wire(HTTP_MONITOR, OTHER_TCP),
+        status(HTTP_MONITOR, True, "success"),
+        status(OTHER_TCP, False, "no"),
     )
     assert report == MatchedVotes(bytes([UP, DOWN]), decode_reasons({1: "no"}), True, "position")
 
 
 def test_position_distinguishes_two_monitors_of_one_address() -> None:
-    report = match_legacy(wire(HTTP, TCP), status(HTTP, False, "code"), status(TCP, True))
+    report = match_legacy(
+        to_wire(HTTP_MONITOR, TCP_MONITOR),
+        status(HTTP_MONITOR, False, "code"),
+        status(TCP_MONITOR, True),
+    )
     assert report.votes == bytes([DOWN, UP])
     assert report.matched_by == "position"
 
 
 def test_position_means_nothing_to_an_agent_that_did_not_fetch_this_list() -> None:
-    monitors = wire(HTTP, TCP, OTHER_TCP)
-    statuses = (status(HTTP, False), status(TCP, True), status(OTHER_TCP, False))
+    monitors = to_wire(HTTP_MONITOR, TCP_MONITOR, OTHER_TCP)
+    statuses = (status(HTTP_MONITOR, False), status(TCP_MONITOR, True), status(OTHER_TCP, False))
     report = match_legacy(monitors, *statuses, trust_position=False)
     assert report.votes == bytes([UNKNOWN, UNKNOWN, DOWN])
     assert report.reasons == {0: CONTRADICTION_REASON, 1: CONTRADICTION_REASON}
@@ -119,61 +125,74 @@ def test_position_means_nothing_to_an_agent_that_did_not_fetch_this_list() -> No
 
 @pytest.mark.parametrize("healthy", [True, False])
 def test_without_position_statuses_of_one_address_count_where_they_agree(healthy: bool) -> None:
-    report = match_legacy(wire(HTTP, TCP, OTHER_TCP), status(HTTP, healthy), status(TCP, healthy))
+    report = match_legacy(
+        to_wire(HTTP_MONITOR, TCP_MONITOR, OTHER_TCP),
+        status(HTTP_MONITOR, healthy),
+        status(TCP_MONITOR, healthy),
+    )
     vote = UP if healthy else DOWN
     assert report == MatchedVotes(bytes([vote, vote, UNKNOWN]), {}, True, "address")
 
 
 def test_one_misplaced_status_falls_back_to_matching_by_address() -> None:
     report = match_legacy(
-        wire(HTTP, TCP, OTHER_TCP), status(HTTP, False), status(OTHER_TCP, True), status(TCP, True)
+        to_wire(HTTP_MONITOR, TCP_MONITOR, OTHER_TCP),
+        status(HTTP_MONITOR, False),
+        status(OTHER_TCP, True),
+        status(TCP_MONITOR, True),
     )
     assert report.votes == bytes([UNKNOWN, UNKNOWN, UP])
     assert report.matched_by == "address"
 
 
 def test_a_blank_status_is_no_vote_and_makes_the_report_incomplete() -> None:
-    report = match_legacy(wire(HTTP, OTHER_TCP), BLANK, status(OTHER_TCP, True))
+    report = match_legacy(to_wire(HTTP_MONITOR, OTHER_TCP), EMPTY_STATUS, status(OTHER_TCP, True))
     assert report == MatchedVotes(bytes([UNKNOWN, UP]), {}, False, "position")
 
 
 def test_a_blank_status_out_of_place_is_no_vote_either() -> None:
-    report = match_legacy(wire(HTTP, OTHER_TCP), status(OTHER_TCP, True), BLANK, BLANK)
+    report = match_legacy(
+        to_wire(HTTP_MONITOR, OTHER_TCP), status(OTHER_TCP, True), EMPTY_STATUS, EMPTY_STATUS
+    )
     assert report == MatchedVotes(bytes([UNKNOWN, UP]), {}, False, "address")
 
 
 def test_blank_status_marked_healthy_is_no_vote() -> None:
-    report = match_legacy(wire(HTTP), {**BLANK, "Healthy": True})
+    report = match_legacy(to_wire(HTTP_MONITOR), {**EMPTY_STATUS, "Healthy": True})
     assert report == MatchedVotes(bytes([UNKNOWN]), {}, False, "position")
 
 
 def test_monitors_that_the_agents_list_lacked_are_unknown_but_leave_the_report_complete() -> None:
-    report = match_legacy(wire(HTTP, OTHER_TCP, IPV6), status(HTTP, True))
+    report = match_legacy(to_wire(HTTP_MONITOR, OTHER_TCP, IPV6), status(HTTP_MONITOR, True))
     assert report == MatchedVotes(bytes([UP, UNKNOWN, UNKNOWN]), {}, True, "address")
 
 
 def test_statuses_of_what_we_do_not_monitor_are_counted_and_dropped() -> None:
-    report = match_legacy(wire(HTTP), status(OTHER_TCP, False), status(HTTP, True))
+    report = match_legacy(
+        to_wire(HTTP_MONITOR), status(OTHER_TCP, False), status(HTTP_MONITOR, True)
+    )
     assert report == MatchedVotes(bytes([UP]), {}, True, "address", unmatched_count=1)
 
 
 def test_legacy_status_is_never_matched_to_rich_only_monitor() -> None:
     """READY has the ip:port of OTHER, but an old agent never requested its path."""
-    monitors = wire(OTHER_TCP, READY)
+    monitors = to_wire(OTHER_TCP, READY_MONITOR)
     assert match_legacy(monitors, status(OTHER_TCP, False)).votes == bytes([DOWN, UNKNOWN])
-    report = match_legacy(monitors, status(OTHER_TCP, True), status(READY, True))
+    report = match_legacy(monitors, status(OTHER_TCP, True), status(READY_MONITOR, True))
     assert report.votes == bytes([UP, UNKNOWN])
 
 
 def test_a_monitor_in_several_slots_has_one_vote_when_they_agree() -> None:
-    monitors = wire(HTTP, OTHER_TCP, slots=(0, 1, 0))
-    report = match_legacy(monitors, status(HTTP, True), status(OTHER_TCP, True), status(HTTP, True))
+    monitors = to_wire(HTTP_MONITOR, OTHER_TCP, slots=(0, 1, 0))
+    report = match_legacy(
+        monitors, status(HTTP_MONITOR, True), status(OTHER_TCP, True), status(HTTP_MONITOR, True)
+    )
     assert report == MatchedVotes(bytes([UP, UP]), {}, True, "position")
 
 
 def test_a_monitor_in_several_slots_is_unknown_when_they_disagree() -> None:
-    monitors = wire(HTTP, OTHER_TCP, slots=(0, 1, 0, 0))
-    up_status, down_status = status(HTTP, True), status(HTTP, False, "refused")
+    monitors = to_wire(HTTP_MONITOR, OTHER_TCP, slots=(0, 1, 0, 0))
+    up_status, down_status = status(HTTP_MONITOR, True), status(HTTP_MONITOR, False, "refused")
     for statuses in (
         (up_status, down_status, down_status),
         (down_status, up_status, up_status),
@@ -188,7 +207,9 @@ def test_a_monitor_in_several_slots_is_unknown_when_they_disagree() -> None:
 
 
 def test_an_empty_report_is_no_vote() -> None:
-    assert match_legacy(wire(HTTP)) == MatchedVotes(bytes([UNKNOWN]), {}, True, "address")
+    assert match_legacy(to_wire(HTTP_MONITOR)) == MatchedVotes(
+        bytes([UNKNOWN]), {}, True, "address"
+    )
 
 
 @given(st.data())
@@ -198,12 +219,12 @@ def test_position_and_address_agree_wherever_every_address_has_one_monitor(
     monitors = [Monitor("tcp", f"10.0.0.{n}", 80) for n in range(1, 6)]
     views = data.draw(st.lists(st.sampled_from([None, True, False]), min_size=5, max_size=5))
     statuses = [
-        BLANK if healthy is None else status(monitor, healthy)
+        EMPTY_STATUS if healthy is None else status(monitor, healthy)
         for monitor, healthy in zip(monitors, views, strict=True)
     ]
-    report = match_legacy(wire(*monitors), *statuses)
+    report = match_legacy(to_wire(*monitors), *statuses)
     shuffled = data.draw(st.permutations(statuses))
-    shuffled_report = match_legacy(wire(*monitors), *shuffled, trust_position=False)
+    shuffled_report = match_legacy(to_wire(*monitors), *shuffled, trust_position=False)
     assert (report.votes, report.is_complete) == (
         shuffled_report.votes,
         shuffled_report.is_complete,
@@ -215,11 +236,11 @@ def test_position_and_address_agree_wherever_every_address_has_one_monitor(
 
 
 def test_rich_statuses_are_matched_by_id_in_any_order() -> None:
-    monitors = wire(HTTP, TCP, IPV6)
+    monitors = to_wire(HTTP_MONITOR, TCP_MONITOR, IPV6)
     statuses = [
         status(IPV6, False, "refused", id=IPV6.id),
-        status(HTTP, True, id=HTTP.id),
-        status(TCP, False, id=TCP.id),
+        status(HTTP_MONITOR, True, id=HTTP_MONITOR.id),
+        status(TCP_MONITOR, False, id=TCP_MONITOR.id),
     ]
     expected = MatchedVotes(bytes([UP, DOWN, DOWN]), decode_reasons({2: "refused"}), True, "id")
     assert match_rich(monitors, *statuses) == expected
@@ -228,30 +249,35 @@ def test_rich_statuses_are_matched_by_id_in_any_order() -> None:
 
 def test_rich_statuses_of_removed_monitors_are_ignored() -> None:
     report = match_rich(
-        wire(HTTP), status(OTHER_TCP, False, id=OTHER_TCP.id), status(HTTP, True, id=HTTP.id)
+        to_wire(HTTP_MONITOR),
+        status(OTHER_TCP, False, id=OTHER_TCP.id),
+        status(HTTP_MONITOR, True, id=HTTP_MONITOR.id),
     )
     assert report == MatchedVotes(bytes([UP]), {}, True, "id", unmatched_count=1)
 
 
 def test_status_for_old_monitor_id_does_not_match_changed_monitor() -> None:
     changed_monitor = Monitor("http", "10.0.0.1", 80, timeout_s=2.0)
-    assert match_rich(wire(changed_monitor), status(HTTP, False, id=HTTP.id)).votes == bytes(
-        [UNKNOWN]
-    )
+    assert match_rich(
+        to_wire(changed_monitor), status(HTTP_MONITOR, False, id=HTTP_MONITOR.id)
+    ).votes == bytes([UNKNOWN])
 
 
 def test_rich_blank_statuses_make_the_report_incomplete() -> None:
-    monitors = wire(HTTP, OTHER_TCP)
+    monitors = to_wire(HTTP_MONITOR, OTHER_TCP)
     report = match_rich(
-        monitors, {**BLANK, "id": HTTP.id}, status(OTHER_TCP, True, id=OTHER_TCP.id)
+        monitors, {**EMPTY_STATUS, "id": HTTP_MONITOR.id}, status(OTHER_TCP, True, id=OTHER_TCP.id)
     )
     assert report == MatchedVotes(bytes([UNKNOWN, UP]), {}, False, "id")
 
 
 def test_duplicate_id_is_one_vote_if_consistent_and_otherwise_unknown() -> None:
-    up, down = status(HTTP, True, id=HTTP.id), status(HTTP, False, id=HTTP.id)
-    assert match_rich(wire(HTTP), up, up).votes == bytes([UP])
-    assert match_rich(wire(HTTP), up, down).votes == bytes([UNKNOWN])
+    up, down = (
+        status(HTTP_MONITOR, True, id=HTTP_MONITOR.id),
+        status(HTTP_MONITOR, False, id=HTTP_MONITOR.id),
+    )
+    assert match_rich(to_wire(HTTP_MONITOR), up, up).votes == bytes([UP])
+    assert match_rich(to_wire(HTTP_MONITOR), up, down).votes == bytes([UNKNOWN])
 
 
 # ------------------------------------------------------------------------- messages, limits
@@ -267,18 +293,18 @@ def test_duplicate_id_is_one_vote_if_consistent_and_otherwise_unknown() -> None:
     ],
 )
 def test_messages_are_bounded_and_printable(message: str, expected: str | None) -> None:
-    report = match_legacy(wire(HTTP), status(HTTP, False, message))
+    report = match_legacy(to_wire(HTTP_MONITOR), status(HTTP_MONITOR, False, message))
     assert reason_texts(report.reasons).get(0) == expected
 
 
 def test_healthy_status_keeps_no_message() -> None:
-    assert match_legacy(wire(HTTP), status(HTTP, True, "success")).reasons == {}
+    assert match_legacy(to_wire(HTTP_MONITOR), status(HTTP_MONITOR, True, "success")).reasons == {}
 
 
 def test_number_of_sanitized_messages_is_limited() -> None:
     monitors = [Monitor("tcp", f"10.0.{n // 250}.{n % 250}", 80) for n in range(1000)]
     report = match_legacy(
-        wire(*monitors), *(status(monitor, False, "a\tb") for monitor in monitors)
+        to_wire(*monitors), *(status(monitor, False, "a\tb") for monitor in monitors)
     )
     assert report.votes == bytes([DOWN]) * 1000
     assert str(report.reasons[0]) == "a b"
@@ -309,26 +335,26 @@ def test_number_of_sanitized_messages_is_limited() -> None:
 )
 def test_malformed_status_error_names_its_location(body: bytes, sentence: str) -> None:
     with pytest.raises(SourceError) as exc_info:
-        wire(HTTP).match(body, is_rich=False)
+        to_wire(HTTP_MONITOR).match(body, is_rich=False)
     assert str(exc_info.value) == sentence
 
 
 def test_invalid_utf8_is_refused() -> None:
     """The message is msgspec's, and differs between its releases."""
     with pytest.raises(SourceError, match="UTF-8"):
-        wire(HTTP).match(b'[{"IP":"\xff","Port":0,"Healthy":true}]', is_rich=False)
+        to_wire(HTTP_MONITOR).match(b'[{"IP":"\xff","Port":0,"Healthy":true}]', is_rich=False)
 
 
 def test_rich_statuses_without_ids_are_refused() -> None:
     with pytest.raises(SourceError, match="status 1: object missing required field id"):
-        match_rich(wire(HTTP), status(HTTP, True))
+        match_rich(to_wire(HTTP_MONITOR), status(HTTP_MONITOR, True))
 
 
 @given(BODIES, st.booleans())
 def test_arbitrary_bytes_yield_votes_or_printable_error(body: bytes, is_rich: bool) -> None:
     sentence = ""
     try:
-        assert len(wire(HTTP, TCP).match(body, is_rich=is_rich).votes) == 2
+        assert len(to_wire(HTTP_MONITOR, TCP_MONITOR).match(body, is_rich=is_rich).votes) == 2
     except SourceError as error:
         sentence = str(error)
     assert sentence.isprintable()

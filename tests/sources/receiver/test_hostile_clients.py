@@ -12,10 +12,10 @@ from trio.testing import MockClock
 from dnslb.model.votes.health import UP
 from dnslb.net.http.server_connection import RejectionReason
 from dnslb.net.tls import client_context
-from dnslb.sources.receiver.receiver import LIMITS
-from tests.sources.receiver.harness import HTTP, ReceiverHarness, running, status
+from dnslb.sources.receiver.receiver import HTTP_LIMITS
+from tests.sources.receiver.harness import HTTP_MONITOR, ReceiverHarness, running_receiver, status
 
-STRICT_LIMITS = replace(LIMITS, handshake_s=0.2, header_s=0.2, body_s=0.2, linger_s=0.1)
+STRICT_LIMITS = replace(HTTP_LIMITS, handshake_s=0.2, header_s=0.2, body_s=0.2, linger_s=0.1)
 
 
 async def open_tcp(server: ReceiverHarness) -> trio.SocketStream:
@@ -40,24 +40,27 @@ async def read_all(stream: trio.abc.Stream) -> bytes:
     return data
 
 
-HEAD = b"POST / HTTP/1.1\r\nHost: x\r\nX-Agent-Name: fra-1\r\n"
+REQUEST_HEAD = b"POST / HTTP/1.1\r\nHost: x\r\nX-Agent-Name: fra-1\r\n"
 
 HOSTILE_REQUESTS = {
     "silent": (b"", b""),
     "half a head": (b"POST / HT", b"408"),
-    "half a body": (HEAD + b"Content-Length: 100\r\n\r\n[", b"408"),
+    "half a body": (REQUEST_HEAD + b"Content-Length: 100\r\n\r\n[", b"408"),
     "garbage": (b"\x00\x01\x02\r\n\r\n", b"400"),
-    "huge head": (HEAD + b"A: " + b"a" * 70_000 + b"\r\n\r\n", b"431"),
-    "huge length": (HEAD + b"Content-Length: 99999999999\r\n\r\n", b"413"),
-    "negative length": (HEAD + b"Content-Length: -1\r\n\r\n", b"400"),
-    "two lengths": (HEAD + b"Content-Length: 2\r\nTransfer-Encoding: chunked\r\n\r\n", b"400"),
+    "huge head": (REQUEST_HEAD + b"A: " + b"a" * 70_000 + b"\r\n\r\n", b"431"),
+    "huge length": (REQUEST_HEAD + b"Content-Length: 99999999999\r\n\r\n", b"413"),
+    "negative length": (REQUEST_HEAD + b"Content-Length: -1\r\n\r\n", b"400"),
+    "two lengths": (
+        REQUEST_HEAD + b"Content-Length: 2\r\nTransfer-Encoding: chunked\r\n\r\n",
+        b"400",
+    ),
     "endless chunks": (
-        HEAD
+        REQUEST_HEAD
         + b"Transfer-Encoding: chunked\r\n\r\n"
-        + (b"10000\r\n" + b" " * 65536 + b"\r\n") * (LIMITS.body_bytes_max // 65536 + 2),
+        + (b"10000\r\n" + b" " * 65536 + b"\r\n") * (HTTP_LIMITS.body_bytes_max // 65536 + 2),
         b"413",
     ),
-    "deep nesting": (HEAD + b"Content-Length: 200000\r\n\r\n" + b"[" * 200_000, b"400"),
+    "deep nesting": (REQUEST_HEAD + b"Content-Length: 200000\r\n\r\n" + b"[" * 200_000, b"400"),
     "strange name": (b"GET / HTTP/1.1\r\nHost: x\r\nX-Agent-Name: \xff\xfe\r\n\r\n", b"403"),
 }
 
@@ -68,11 +71,13 @@ async def test_malicious_agent_does_not_affect_other_agents(
 ) -> None:
     # Time stands still until the honest agent is served: its handshake may take long here.
     payload, expected = HOSTILE_REQUESTS[kind]
-    async with running(ReceiverHarness(tmp_path, HTTP, limits=STRICT_LIMITS)) as server:
+    async with running_receiver(
+        ReceiverHarness(tmp_path, HTTP_MONITOR, limits=STRICT_LIMITS)
+    ) as server:
         stream = await open_tls(server)
         await stream.send_all(payload)
         async with server.client() as client:
-            assert (await client.post("", json=[status(HTTP, True)])).status_code == 200
+            assert (await client.post("", json=[status(HTTP_MONITOR, True)])).status_code == 200
         if kind in {"silent", "half a head", "half a body"}:
             mock_clock.rate = 1.0
             response = await read_all(stream)
@@ -91,7 +96,9 @@ async def test_malicious_agent_does_not_affect_other_agents(
 async def test_non_tls_client_is_disconnected(
     tmp_path: Path, payload: bytes, mock_clock: MockClock
 ) -> None:
-    async with running(ReceiverHarness(tmp_path, HTTP, limits=STRICT_LIMITS)) as server:
+    async with running_receiver(
+        ReceiverHarness(tmp_path, HTTP_MONITOR, limits=STRICT_LIMITS)
+    ) as server:
         stream = await open_tcp(server)
         if payload:
             await stream.send_all(payload)
@@ -109,8 +116,8 @@ async def test_non_tls_client_is_disconnected(
 
 
 async def test_idle_connections_do_not_exhaust_connection_limit(tmp_path: Path) -> None:
-    limits = replace(LIMITS, connections_max=8, connections_per_peer_max=8)
-    async with running(ReceiverHarness(tmp_path, HTTP, limits=limits)) as server:
+    limits = replace(HTTP_LIMITS, connections_max=8, connections_per_peer_max=8)
+    async with running_receiver(ReceiverHarness(tmp_path, HTTP_MONITOR, limits=limits)) as server:
         idle_streams = [await open_tcp(server) for _ in range(30)]
         async with server.client() as client:
             assert (await client.get("")).status_code == 200

@@ -18,15 +18,15 @@ from dnslb.net.listeners import ListenError
 from dnslb.net.tls import TlsError
 from dnslb.sources.receiver.codec import (
     BODY_BYTES_MAX,
-    MONITORS_TYPE,
+    MONITORS_MEDIA_TYPE,
     RECHECK_HEADER,
-    RECHECK_TYPE,
+    RECHECK_MEDIA_TYPE,
     RECHECKS_MAX,
     SEND_REPORT,
 )
 from dnslb.sources.receiver.receiver import (
-    LIMITS,
-    POSITION_SETTLES_S,
+    HTTP_LIMITS,
+    LIST_PROPAGATION_S,
     POSTS_BURST,
     POSTS_PER_S,
     HealthdReceiver,
@@ -34,20 +34,22 @@ from dnslb.sources.receiver.receiver import (
 )
 from tests.reasons import reason_texts
 from tests.sources.receiver.harness import (
-    BLANK,
-    HTTP,
+    EMPTY_STATUS,
+    HTTP_MONITOR,
     IPV6,
-    TCP,
+    TCP_MONITOR,
     ReceiverHarness,
     monitor_list,
-    running,
+    running_receiver,
     status,
 )
 
 
 @pytest.fixture
 async def server(tmp_path: Path) -> AsyncIterator[ReceiverHarness]:
-    async with running(ReceiverHarness(tmp_path, HTTP, TCP, IPV6)) as harness:
+    async with running_receiver(
+        ReceiverHarness(tmp_path, HTTP_MONITOR, TCP_MONITOR, IPV6)
+    ) as harness:
         yield harness
 
 
@@ -64,32 +66,40 @@ async def test_legacy_monitor_list_is_served_by_default(server: ReceiverHarness)
 
 async def test_rich_monitor_list_is_served_if_accepted(server: ReceiverHarness) -> None:
     async with server.client() as client:
-        accept = f"application/json;q=0.5, {MONITORS_TYPE}"
+        accept = f"application/json;q=0.5, {MONITORS_MEDIA_TYPE}"
         response = await client.get("", headers={"Accept": accept})
-    assert response.headers["content-type"] == MONITORS_TYPE
-    assert [entry["url"] for entry in response.json()] == [HTTP.url, TCP.url, IPV6.url]
-    assert [entry["id"] for entry in response.json()] == [HTTP.id, TCP.id, IPV6.id]
+    assert response.headers["content-type"] == MONITORS_MEDIA_TYPE
+    assert [entry["url"] for entry in response.json()] == [
+        HTTP_MONITOR.url,
+        TCP_MONITOR.url,
+        IPV6.url,
+    ]
+    assert [entry["id"] for entry in response.json()] == [HTTP_MONITOR.id, TCP_MONITOR.id, IPV6.id]
 
 
 async def test_agent_receives_failures_seen_by_other_agents(server: ReceiverHarness) -> None:
     async with server.client() as client:
-        list_response = await client.get("", headers={"Accept": MONITORS_TYPE})
+        list_response = await client.get("", headers={"Accept": MONITORS_MEDIA_TYPE})
         assert RECHECK_HEADER in list_response.headers
         await client.post("", json=[])
         server.receiver.recheck_if_up([IPV6], "fra-1")
-        server.receiver.recheck_if_up([HTTP, TCP], "ams-1.example.org")
-        response = await client.get("", headers={"Accept": RECHECK_TYPE})
-    assert response.headers["content-type"] == RECHECK_TYPE
-    assert response.json() == [HTTP.id, TCP.id]
+        server.receiver.recheck_if_up([HTTP_MONITOR, TCP_MONITOR], "ams-1.example.org")
+        response = await client.get("", headers={"Accept": RECHECK_MEDIA_TYPE})
+    assert response.headers["content-type"] == RECHECK_MEDIA_TYPE
+    assert response.json() == [HTTP_MONITOR.id, TCP_MONITOR.id]
 
 
 async def test_agent_that_has_not_posted_is_asked_for_a_report_once(
     server: ReceiverHarness,
 ) -> None:
     async with server.client() as client:
-        assert (await client.get("", headers={"Accept": RECHECK_TYPE})).json() == [SEND_REPORT]
-        server.receiver.recheck_if_up([HTTP], "ams-1.example.org")
-        assert (await client.get("", headers={"Accept": RECHECK_TYPE})).json() == [HTTP.id]
+        assert (await client.get("", headers={"Accept": RECHECK_MEDIA_TYPE})).json() == [
+            SEND_REPORT
+        ]
+        server.receiver.recheck_if_up([HTTP_MONITOR], "ams-1.example.org")
+        assert (await client.get("", headers={"Accept": RECHECK_MEDIA_TYPE})).json() == [
+            HTTP_MONITOR.id
+        ]
 
 
 async def test_newer_recheck_poll_supersedes_older(server: ReceiverHarness) -> None:
@@ -130,7 +140,10 @@ async def test_a_post_becomes_a_report_stamped_when_it_arrived(server: ReceiverH
     start = server.clock.now()
     async with server.client() as client:
         await client.get("")
-        body = [status(HTTP, False, Message="status code is `503`"), status(TCP, True)]
+        body = [
+            status(HTTP_MONITOR, False, Message="status code is `503`"),
+            status(TCP_MONITOR, True),
+        ]
         response = await client.post("", json=body)
     end = server.clock.now()
     assert (response.status_code, response.content) == (200, b"")
@@ -148,8 +161,8 @@ async def test_a_post_becomes_a_report_stamped_when_it_arrived(server: ReceiverH
 
 async def test_rich_post_is_matched_by_monitor_id(server: ReceiverHarness) -> None:
     async with server.client() as client:
-        body = [status(IPV6, True, id=IPV6.id), {**BLANK, "id": HTTP.id}]
-        headers = {"Content-Type": f"{MONITORS_TYPE}; charset=utf-8"}
+        body = [status(IPV6, True, id=IPV6.id), {**EMPTY_STATUS, "id": HTTP_MONITOR.id}]
+        headers = {"Content-Type": f"{MONITORS_MEDIA_TYPE}; charset=utf-8"}
         response = await client.post("", content=json.dumps(body), headers=headers)
     assert response.status_code == 200
     assert server.reports[0].votes == bytes([UNKNOWN, UNKNOWN, UP])
@@ -161,8 +174,8 @@ async def test_an_unchanged_post_is_a_fresh_report_with_the_same_votes(
 ) -> None:
     async with server.client() as client:
         for _ in range(3):
-            await client.post("", json=[status(HTTP, True)])
-        await client.post("", json=[status(HTTP, True, DidChange=True)])
+            await client.post("", json=[status(HTTP_MONITOR, True)])
+        await client.post("", json=[status(HTTP_MONITOR, True, DidChange=True)])
     first, second, third, fourth = server.reports
     assert first.arrived_mono < second.arrived_mono < third.arrived_mono < fourth.arrived_mono
     assert first.votes is second.votes is third.votes is fourth.votes
@@ -176,29 +189,29 @@ async def test_positions_are_trusted_only_from_agents_that_fetched_current_list(
     """HTTP and TCP share an address. After the two change places in the configuration, an agent
     that has not fetched the new list must not have its votes swapped."""
     async with server.client() as client:
-        body = [status(HTTP, False), status(TCP, True)]
+        body = [status(HTTP_MONITOR, False), status(TCP_MONITOR, True)]
         await client.post("", json=body)
         assert server.reports[-1].votes == bytes([UNKNOWN, UNKNOWN, UNKNOWN])
         await client.get("")
         await client.post("", json=body)
         assert server.reports[-1].votes == bytes([DOWN, UP, UNKNOWN])
-        server.monitors.set(monitor_list(TCP, HTTP))
+        server.monitors.set(monitor_list(TCP_MONITOR, HTTP_MONITOR))
         while True:
             await client.post("", json=body)
             if len(server.reports[-1].votes) == 2:
                 break
         assert server.reports[-1].votes == bytes([UNKNOWN, UNKNOWN])
         await client.get("")
-        await client.post("", json=[status(TCP, True), status(HTTP, False)])
+        await client.post("", json=[status(TCP_MONITOR, True), status(HTTP_MONITOR, False)])
         assert server.reports[-1].votes == bytes([UP, DOWN])
 
 
 async def test_reload_with_same_list_keeps_position_trust(server: ReceiverHarness) -> None:
     async with server.client() as client:
         await client.get("")
-        server.monitors.set(monitor_list(HTTP, TCP, IPV6))
+        server.monitors.set(monitor_list(HTTP_MONITOR, TCP_MONITOR, IPV6))
         await trio.testing.wait_all_tasks_blocked()
-        await client.post("", json=[status(HTTP, False), status(TCP, True)])
+        await client.post("", json=[status(HTTP_MONITOR, False), status(TCP_MONITOR, True)])
     assert server.reports[-1].votes == bytes([DOWN, UP, UNKNOWN])
 
 
@@ -223,7 +236,7 @@ async def test_empty_or_oversized_body_returns_400(server: ReceiverHarness, size
 async def test_mass_failure_report_with_long_messages_is_accepted(server: ReceiverHarness) -> None:
     reason = "Get http://10.0.0.1:80: ".ljust(MESSAGE_LENGTH_MAX, "x")
     async with server.client() as client:
-        body = [status(HTTP, False, Message=reason)] * 10_000
+        body = [status(HTTP_MONITOR, False, Message=reason)] * 10_000
         assert (await client.post("", json=body)).status_code == 200
     assert server.reports[-1].votes == bytes([DOWN, DOWN, UNKNOWN])
 
@@ -244,12 +257,12 @@ async def test_a_malformed_post_changes_nothing(
     server: ReceiverHarness, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with server.client() as client:
-        await client.post("", json=[status(HTTP, True)])
+        await client.post("", json=[status(HTTP_MONITOR, True)])
         for _ in range(2):
-            response = await client.post("", json=[status(HTTP, True), {"IP": 1}])
+            response = await client.post("", json=[status(HTTP_MONITOR, True), {"IP": 1}])
             assert response.status_code == 400
             assert response.text == "status 2, IP: expected str, got int\n"
-        await client.post("", json=[status(HTTP, True)])
+        await client.post("", json=[status(HTTP_MONITOR, True)])
     assert len(server.reports) == 2
     assert server.reports[0].votes is server.reports[1].votes
     assert server.receiver.counters["refused_malformed"] == 2
@@ -280,7 +293,7 @@ async def test_a_burst_of_posts_ends_with_the_newest(server: ReceiverHarness) ->
     async with server.client() as client, trio.open_nursery() as nursery:
 
         async def post(healthy: bool) -> None:
-            assert (await client.post("", json=[status(HTTP, healthy)])).status_code == 200
+            assert (await client.post("", json=[status(HTTP_MONITOR, healthy)])).status_code == 200
 
         for _ in range(100):
             nursery.start_soon(post, True)
@@ -291,7 +304,7 @@ async def test_a_burst_of_posts_ends_with_the_newest(server: ReceiverHarness) ->
         arrived_s = trio.current_time() - started_at
         server.may_deliver.set()
     async with server.client() as client:
-        assert (await client.post("", json=[status(HTTP, False)])).status_code == 200
+        assert (await client.post("", json=[status(HTTP_MONITOR, False)])).status_code == 200
     assert server.reports[-1].votes[0] == DOWN
     assert len(server.reports) <= POSTS_BURST + POSTS_PER_S * arrived_s + 2
     arrivals = [report.arrived_mono for report in server.reports]
@@ -323,7 +336,7 @@ async def test_missing_certificate_raises_tls_error(tmp_path: Path) -> None:
 
 async def test_port_is_released_on_shutdown(tmp_path: Path) -> None:
     server = ReceiverHarness(tmp_path)
-    async with running(server):
+    async with running_receiver(server):
         address = ("127.0.0.1", server.receiver.port)
     with pytest.raises(OSError, match=r"refused|failed"):
         await trio.open_tcp_stream(*address)
@@ -336,5 +349,5 @@ async def test_a_receiver_that_never_ran_can_be_closed(tmp_path: Path) -> None:
 
 
 def test_idle_timeout_and_settle_time_exceed_agent_intervals() -> None:
-    assert LIMITS.idle_s >= 75
-    assert POSITION_SETTLES_S > 2 * 30
+    assert HTTP_LIMITS.idle_s >= 75
+    assert LIST_PROPAGATION_S > 2 * 30

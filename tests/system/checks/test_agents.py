@@ -64,16 +64,16 @@ def test_agents_vote_and_the_majority_moves_dns(fleet: Fleet) -> None:
     assert instance.zone_octets() == set()
     fleet.start_agent("ams")
     fleet.start_agent("waw")
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     instance.wait(lambda: fleet.votes(0) == {"t1": "up", "ams": "up", "waw": "up"})
     instance.endpoints[1].down()
-    instance.wait_answer("1")
+    instance.wait_octets("1")
     instance.endpoints[1].up()
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     fleet.agents["waw"].terminate()
     assert fleet.agents["waw"].wait(timeout=WAIT_TIMEOUT_S) == 0
     instance.endpoints[1].down()
-    instance.wait_answer("1")
+    instance.wait_octets("1")
 
 
 def test_agent_with_a_mismatched_certificate_is_refused_and_logs_it(fleet: Fleet) -> None:

@@ -44,7 +44,7 @@ def test_host_that_replies_is_healthy(hosts: Network, url: str) -> None:
 
 
 def test_unreachable_host_times_out(hosts: Network) -> None:
-    hosts.cut(ROUTE)
+    hosts.partition(ROUTE)
     assert check(hosts, "ping://10.0.2.2", MockClock(autojump_threshold=0.01)) == timed_out(1)
 
 
@@ -63,7 +63,7 @@ def test_lost_packet_is_repeated_within_the_timeout(hosts: Network) -> None:
             hosts.heal(ROUTE)
             clock.jump(0.5)
 
-    hosts.cut(ROUTE)
+    hosts.partition(ROUTE)
     with hosts.hosts["agent"].inside():
         trio.run(drop_first_ping, clock=clock)
     assert results == [SUCCESS]

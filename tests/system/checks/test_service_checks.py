@@ -11,7 +11,7 @@ import trio
 
 from dnslb.model.checks.http_options import SourcedValue
 from dnslb.model.checks.monitor import Monitor
-from dnslb.model.checks.service_protocols import SMTP_GREETING_S, Role, service_named
+from dnslb.model.checks.service_protocols import SMTP_GREETING_S, Role, service_for_scheme
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.service_base import ServerStates
 from dnslb.sources.prober.checks.services import mysql
@@ -19,10 +19,10 @@ from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import REFUSED, SUCCESS, CheckResult
 from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
-from tests.system.servers.service_servers import Server, running
+from tests.system.servers.service_servers import Server, running_server
 
 CHECKS = 20
-LINES_PER_CHECK = {
+LOG_LINES_PER_CHECK = {
     "redis": 0,
     "postgres": 0,
     "mysql": 0,
@@ -48,7 +48,7 @@ class Checker:
         self.states.close()
 
     async def check(self, timeout_s: float = WAIT_TIMEOUT_S) -> CheckResult:
-        service = service_named(self._scheme)
+        service = service_for_scheme(self._scheme)
         url = f"{'tcp' if service else self._scheme}://127.0.0.1:{self._port}"
         monitor = Monitor.from_url(
             url, service=service, timeout_s=min(timeout_s, 60), proxy_protocol=self.proxy_protocol
@@ -70,14 +70,14 @@ async def settled_log(server: Server) -> list[str]:
     return lines
 
 
-@pytest.mark.parametrize("scheme", LINES_PER_CHECK)
+@pytest.mark.parametrize("scheme", LOG_LINES_PER_CHECK)
 async def test_check_follows_the_state_of_the_server(scheme: str) -> None:
-    with running(scheme) as server, closing(Checker(scheme, server)) as checker:
+    with running_server(scheme) as server, closing(Checker(scheme, server)) as checker:
         await checker.wait_for(SUCCESS)
         line_count = len(await settled_log(server))
         assert [await checker.check() for _ in range(CHECKS)] == [SUCCESS] * CHECKS
         new_lines = (await settled_log(server))[line_count:]
-        assert len(new_lines) == CHECKS * LINES_PER_CHECK[scheme], new_lines[:6]
+        assert len(new_lines) == CHECKS * LOG_LINES_PER_CHECK[scheme], new_lines[:6]
 
         server.freeze()
         assert (await checker.check(0.5)).reason.kind == "timeout"
@@ -92,14 +92,14 @@ async def test_check_follows_the_state_of_the_server(scheme: str) -> None:
 
 @pytest.mark.parametrize("scheme", ["smtp", "imap", "mysql", "http"])
 async def test_server_accepts_both_versions_of_the_proxy_header(scheme: str) -> None:
-    with running(f"proxied-{scheme}") as server, closing(Checker(scheme, server)) as checker:
+    with running_server(f"proxied-{scheme}") as server, closing(Checker(scheme, server)) as checker:
         checker.proxy_protocol = "v1"
         await checker.wait_for(SUCCESS)
         for checker.proxy_protocol in ("v1", "v2"):
             line_count = len(await settled_log(server))
             assert [await checker.check() for _ in range(CHECKS)] == [SUCCESS] * CHECKS
             new_lines = (await settled_log(server))[line_count:]
-            assert len(new_lines) == CHECKS * LINES_PER_CHECK.get(scheme, 0), new_lines[:6]
+            assert len(new_lines) == CHECKS * LOG_LINES_PER_CHECK.get(scheme, 0), new_lines[:6]
 
 
 async def test_role_check_follows_a_redis_failover() -> None:
@@ -116,7 +116,7 @@ async def test_role_check_follows_a_redis_failover() -> None:
         )
         return (await check_once(monitor, CheckContext(TrustStore()))).healthy
 
-    with running("redis") as server, closing(Checker("redis", server)) as checker:
+    with running_server("redis") as server, closing(Checker("redis", server)) as checker:
         await checker.wait_for(SUCCESS)
         assert (await has("primary"), await has("replica")) == (True, False)
         await redis_cli(server, "replicaof", "127.0.0.1", str(server.port))
@@ -142,7 +142,7 @@ async def wait_message(monitor: Monitor, text: str) -> CheckResult:
 
 
 async def test_replica_is_healthy_once_synchronized_and_while_it_serves_reads() -> None:
-    with running("redis") as primary, running("redis") as server:
+    with running_server("redis") as primary, running_server("redis") as server:
         base = Monitor("tcp", "127.0.0.1", server.port, timeout_s=9, service="redis")
         monitor = replace(base, role="replica", user="me", password=SourcedValue("", "pw"))
         await wait_message(base, "success")
@@ -161,13 +161,13 @@ async def test_replica_is_healthy_once_synchronized_and_while_it_serves_reads() 
 
 
 async def test_pooler_that_reports_a_failed_database_is_down() -> None:
-    with running("pgbouncer") as server:
+    with running_server("pgbouncer") as server:
         monitor = Monitor("tcp", "127.0.0.1", server.port, service="postgres")
         assert (await wait_message(monitor, "login has been failing")).healthy is False
 
 
 async def test_postscreen_passes_with_any_timeout_and_sees_no_early_command() -> None:
-    with running("postscreen") as server:
+    with running_server("postscreen") as server:
         monitor = Monitor("tcp", "127.0.0.1", server.port, service="smtp")
         await wait_message(monitor, "success")
         await wait_message(replace(monitor, greeting_s=SMTP_GREETING_S), "success")
@@ -177,7 +177,7 @@ async def test_postscreen_passes_with_any_timeout_and_sees_no_early_command() ->
 
 
 async def test_hung_mariadb_finds_no_aborted_handshakes_when_it_resumes() -> None:
-    with running("mysql") as server, closing(Checker("mysql", server)) as checker:
+    with running_server("mysql") as server, closing(Checker("mysql", server)) as checker:
         await checker.wait_for(SUCCESS)
         log_before = await settled_log(server)
         server.send_signal(signal.SIGSTOP)
@@ -188,7 +188,10 @@ async def test_hung_mariadb_finds_no_aborted_handshakes_when_it_resumes() -> Non
 
 
 async def test_mariadb_sees_nothing_between_refused_logins(monkeypatch: pytest.MonkeyPatch) -> None:
-    with running("mysql-without-account") as server, closing(Checker("mysql", server)) as checker:
+    with (
+        running_server("mysql-without-account") as server,
+        closing(Checker("mysql", server)) as checker,
+    ):
         await checker.wait_for(mysql.LOGIN_REFUSED_RESULT)
         log_before = await settled_log(server)
         assert [await checker.check() for _ in range(CHECKS)] == [

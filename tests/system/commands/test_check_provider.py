@@ -24,7 +24,7 @@ from tests.system.provider_setups import ZONE, AutoDnsSetup, BindSetup, Provider
 from tests.system.servers.named import POLICY, StartNamed
 
 pytestmark = pytest.mark.usefixtures("unhurried")
-Captured = pytest.CaptureFixture[str]
+Capture = pytest.CaptureFixture[str]
 WWW, CANARY = f"www.{ZONE}", f"canary.{ZONE}"
 OWN_MARKER = marker.format_marker(FencingToken("tests", 1_700_000_000, 0, "n1"))
 OTHER_MARKER = marker.format_marker(FencingToken("them", 1_700_000_000, 3, "n0"))
@@ -34,7 +34,7 @@ class Check:
     """Runs the command with the configuration of a provider setup."""
 
     def __init__(
-        self, dns_setup: ProviderSetup, directory: Path, capsys: Captured, *names: str
+        self, dns_setup: ProviderSetup, directory: Path, capsys: Capture, *names: str
     ) -> None:
         self.dns_setup = dns_setup
         self._cfg = directory / "dnslb.toml"
@@ -56,12 +56,12 @@ class Check:
         out, self.err = self._capsys.readouterr()
         return code, out
 
-    def json(self, *argv: str) -> tuple[int, Any]:
+    def run_json(self, *argv: str) -> tuple[int, Any]:
         code, out = self.text("--json", *argv)
         return code, json.loads(out)
 
     def errors(self, *argv: str) -> list[str]:
-        code, report = self.json(*argv)
+        code, report = self.run_json(*argv)
         errors = (f for f in report["findings"] if f["level"] == "error")
         messages = [f"{f['subject']}: {f['sentence']}" for f in errors]
         assert (code, report["ok"]) == ((1, False) if messages else (0, True))
@@ -69,7 +69,7 @@ class Check:
 
 
 @pytest.fixture
-def check(dns_setup: ProviderSetup, tmp_path: Path, capsys: Captured) -> Check:
+def check(dns_setup: ProviderSetup, tmp_path: Path, capsys: Capture) -> Check:
     return Check(dns_setup, tmp_path, capsys)
 
 
@@ -91,7 +91,7 @@ def test_healthy_provider_passes_and_is_not_modified(check: Check) -> None:
 
 
 def test_all_problems_are_reported_at_once(
-    dns_setup: ProviderSetup, tmp_path: Path, capsys: Captured
+    dns_setup: ProviderSetup, tmp_path: Path, capsys: Capture
 ) -> None:
     check = Check(dns_setup, tmp_path, capsys, f"ftp.{ZONE}", "www.example.com", "a.example.net")
     dns_setup.set_marker(OTHER_MARKER)
@@ -109,7 +109,7 @@ def test_all_problems_are_reported_at_once(
 
 
 def test_wrong_credentials_and_unreachable_server_are_errors(
-    check: Check, capsys: Captured, monkeypatch: pytest.MonkeyPatch
+    check: Check, capsys: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if isinstance(check.dns_setup, AutoDnsSetup):
         monkeypatch.setenv("DNSLB_TEST_PASSWORD", "falsch")
@@ -124,7 +124,7 @@ def test_wrong_credentials_and_unreachable_server_are_errors(
 
 
 def test_a_policy_that_would_refuse_is_seen_without_writing(
-    named: StartNamed, tmp_path: Path, capsys: Captured
+    named: StartNamed, tmp_path: Path, capsys: Capture
 ) -> None:
     policy = POLICY.replace("zonesub A AAAA", "name www.%(zone)s. A AAAA")
     dns_setup = BindSetup(tmp_path, named, policy)
@@ -138,7 +138,7 @@ def test_a_policy_that_would_refuse_is_seen_without_writing(
 
 
 def test_policy_without_a_marker_grant_is_an_error(
-    named: StartNamed, tmp_path: Path, capsys: Captured
+    named: StartNamed, tmp_path: Path, capsys: Capture
 ) -> None:
     policy = 'update-policy { grant "admin-key." zonesub ANY; grant "dnslb-key." zonesub A AAAA; };'
     check = Check(BindSetup(tmp_path, named, policy), tmp_path, capsys)
@@ -149,7 +149,7 @@ def test_policy_without_a_marker_grant_is_an_error(
 
 
 def test_summary_counts_warnings_too(
-    tmp_path: Path, capsys: Captured, dns_setup: ProviderSetup
+    tmp_path: Path, capsys: Capture, dns_setup: ProviderSetup
 ) -> None:
     dns_setup.set_marker(OTHER_MARKER)
     check = Check(dns_setup, tmp_path, capsys)
@@ -158,7 +158,7 @@ def test_summary_counts_warnings_too(
 
 
 def test_provider_is_checked_even_without_load_balancers(
-    dns_setup: ProviderSetup, tmp_path: Path, capsys: Captured, monkeypatch: pytest.MonkeyPatch
+    dns_setup: ProviderSetup, tmp_path: Path, capsys: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     check = Check(dns_setup, tmp_path, capsys)
     text = check._cfg.read_text()
@@ -190,7 +190,7 @@ def test_a_canary_is_written_measured_and_removed(check: Check, marker_text: str
     dns_setup = check.dns_setup
     dns_setup.set_marker(marker_text)
     foreign_records = dns_setup.foreign()
-    code, report = check.json("--canary", CANARY)
+    code, report = check.run_json("--canary", CANARY)
     assert code == 0, report
     canary_result = report["canary"]
     assert (canary_result["zone"], canary_result["left"]) == (ZONE, None)
@@ -262,7 +262,9 @@ def test_a_foreign_zone_and_a_dry_run_get_no_canary(check: Check) -> None:
 # ------------------------------------------------------------------------- when things go wrong
 
 
-@pytest.mark.parametrize("step", ["_take_token", "_create", "_publish", "_withdraw", "_try_fence"])
+@pytest.mark.parametrize(
+    "step", ["_acquire_fencing_token", "_create", "_publish", "_withdraw", "_test_fencing"]
+)
 def test_an_interrupted_canary_is_removed(
     check: Check, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
@@ -294,7 +296,7 @@ def test_refused_canary_ttl_is_reported_and_a_higher_one_is_tried(
         return await write(canary, wanted, token)
 
     monkeypatch.setattr(CanaryTest, "_write", refuse)
-    code, report = check.json("--canary", CANARY)
+    code, report = check.run_json("--canary", CANARY)
     assert code == 0
     assert report["canary"]["ttl_stands"] == 60
     refusal_text = "; a TTL of 1 s was refused: at least 30 s"
@@ -302,11 +304,11 @@ def test_refused_canary_ttl_is_reported_and_a_higher_one_is_tried(
 
 
 def test_canary_that_the_policy_refuses_is_reported_once(
-    named: StartNamed, tmp_path: Path, capsys: Captured
+    named: StartNamed, tmp_path: Path, capsys: Capture
 ) -> None:
     policy = POLICY.replace("zonesub A AAAA", "name www.%(zone)s. A AAAA")
     check = Check(BindSetup(tmp_path, named, policy), tmp_path, capsys)
-    code, report = check.json("--canary", CANARY)
+    code, report = check.run_json("--canary", CANARY)
     assert code == 1
     problems = [f for f in report["findings"] if f["level"] != "ok"]
     assert [f["subject"] for f in problems] == [CANARY]
@@ -322,7 +324,7 @@ def test_a_canary_that_takes_too_long_is_removed(
     async def hang(canary: CanaryTest) -> None:
         await trio.sleep_forever()
 
-    monkeypatch.setattr(CanaryTest, "_try_fence", hang)
+    monkeypatch.setattr(CanaryTest, "_test_fencing", hang)
     monkeypatch.setattr(provider, "CHECK_S_MAX", 1.0)
     code, out = check.text("--canary", CANARY)
     assert code == 1
@@ -340,7 +342,7 @@ def test_failed_canary_cleanup_reports_the_leftover_records(
 
     monkeypatch.setattr(CanaryTest, "_delete", fail)
     monkeypatch.setattr(canary, "CLEANUP_S_MAX", 0.5)
-    code, report = check.json("--canary", CANARY)
+    code, report = check.run_json("--canary", CANARY)
     assert (code, report["canary"]["left"]) == (1, CANARY)
     sentences = [f["sentence"] for f in report["findings"] if f["level"] == "error"]
     assert sentences[0] == "the disk is full"
@@ -357,7 +359,7 @@ def test_canary_cleanup_keeps_an_address_written_by_another_writer(
     async def write_externally(canary: CanaryTest) -> None:
         await trio.to_thread.run_sync(check.dns_setup.set_values, CANARY, "198.51.100.9")
 
-    monkeypatch.setattr(CanaryTest, "_try_fence", write_externally)
+    monkeypatch.setattr(CanaryTest, "_test_fencing", write_externally)
     monkeypatch.setattr(canary, "CLEANUP_S_MAX", 0.5)
     errors = check.errors("--canary", CANARY)
     assert f"another writer changed {CANARY} A" in errors[0]
@@ -370,8 +372,8 @@ def test_an_instance_that_takes_the_zone_meanwhile_keeps_it(
     async def claim_zone(canary: CanaryTest) -> None:
         await trio.to_thread.run_sync(check.dns_setup.set_marker, OWN_MARKER)
 
-    monkeypatch.setattr(CanaryTest, "_try_fence", claim_zone)
-    code, report = check.json("--canary", CANARY)
+    monkeypatch.setattr(CanaryTest, "_test_fencing", claim_zone)
+    code, report = check.run_json("--canary", CANARY)
     assert (code, report["canary"]["left"]) == (1, None)
     assert "a running dnslb has claimed the zone" in report["findings"][-2]["sentence"]
     assert check.dns_setup.markers() == [OWN_MARKER]
@@ -381,18 +383,18 @@ def test_an_instance_that_takes_the_zone_meanwhile_keeps_it(
 def test_ineffective_fencing_is_an_error(check: Check, monkeypatch: pytest.MonkeyPatch) -> None:
     """The provider behaves as if it compared nothing, and accepts a foreign token as ours."""
     monkeypatch.setattr(FencingToken, "_replace", lambda token, **changes: token)
-    code, report = check.json("--canary", CANARY)
+    code, report = check.run_json("--canary", CANARY)
     assert (code, report["canary"]["fence"]) == (1, "broken")
     assert check.dns_setup.values(CANARY) == set()
     assert check.dns_setup.markers() == []
 
 
 def test_wildcard_answer_after_the_deletion_is_correct(
-    named: StartNamed, tmp_path: Path, capsys: Captured
+    named: StartNamed, tmp_path: Path, capsys: Capture
 ) -> None:
     check = Check(BindSetup(tmp_path, named), tmp_path, capsys)
     check.dns_setup.set_values(f"*.{ZONE}", canary.ADDRESS)
-    code, report = check.json("--canary", CANARY)
+    code, report = check.run_json("--canary", CANARY)
     assert (code, report["canary"]["deleted"][0]["sentence"]) == (0, "returns 192.0.2.1 (TTL 60)")
 
 
@@ -403,7 +405,7 @@ def test_wildcard_answer_after_the_deletion_is_correct(
 def test_server_that_keeps_the_withdrawn_address_is_an_error_unless_its_serial_lags(
     named: StartNamed,
     tmp_path: Path,
-    capsys: Captured,
+    capsys: Capture,
     more_changes: int,
     level: str,
     text: str,
@@ -415,7 +417,7 @@ def test_server_that_keeps_the_withdrawn_address_is_an_error_unless_its_serial_l
     for i in range(more_changes):
         replica.set_values(f"other{i}.{ZONE}", "198.51.100.1")
     servers = [f"127.0.0.1:{setup.named.port}" for setup in (check.dns_setup, replica)]
-    _, report = check.json("--canary", CANARY, f"-verify-servers={','.join(servers)}")
+    _, report = check.run_json("--canary", CANARY, f"-verify-servers={','.join(servers)}")
     (finding,) = (
         finding for finding in report["findings"] if finding["level"] in ("warning", "error")
     )
@@ -425,7 +427,7 @@ def test_server_that_keeps_the_withdrawn_address_is_an_error_unless_its_serial_l
     assert check.dns_setup.values(CANARY) == set()
 
 
-def test_canary_works_with_zone_files_and_is_cleaned_up(tmp_path: Path, capsys: Captured) -> None:
+def test_canary_works_with_zone_files_and_is_cleaned_up(tmp_path: Path, capsys: Capture) -> None:
     zone = tmp_path / f"{ZONE}.zone"
     zone.write_text(harness.ZONE)
     config = tmp_path / "dnslb.toml"

@@ -132,15 +132,15 @@ def test_a_killed_demo_leaves_no_process(tmp_path: Path) -> None:
             if "-> zone file: www.demo.test A" in line:
                 break
         pids = (int(entry.name) for entry in Path("/proc").iterdir() if entry.name.isdecimal())
-        members = [pid for pid in pids if state_of(pid)[1] == process.pid]
+        members = [pid for pid in pids if process_state(pid)[1] == process.pid]
         assert len(members) == 3
         os.kill(members[0], signal.SIGSTOP)
         process.kill()
         process.wait()
-    assert any(all(state_of(pid)[0] in "ZX" for pid in members) for _ in poll_attempts())
+    assert any(all(process_state(pid)[0] in "ZX" for pid in members) for _ in poll_attempts())
 
 
-def state_of(pid: int) -> tuple[str, int]:
+def process_state(pid: int) -> tuple[str, int]:
     """Return a process's state as in proc(5), and its parent. Z is a zombie."""
     try:
         state, parent = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[:2]

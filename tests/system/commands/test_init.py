@@ -92,7 +92,7 @@ class Site:
                 break
             assert in_time, (directory / "log").read_text()
 
-    def open_web(self, port: int, *addresses: str) -> None:
+    def start_web_servers(self, port: int, *addresses: str) -> None:
         for address in addresses:
             subprocess.run(
                 [*self.netns.command, "ip", "address", "replace", f"{address}/32", "dev", "lo"],
@@ -127,7 +127,7 @@ class Site:
             env={**os.environ, "STATE_DIR": str(self.directory / "state")},
         )
 
-    def close_web(self, address: str) -> None:
+    def stop_web_servers(self, address: str) -> None:
         for web, _ in self._web_servers:
             web.close(address)
 
@@ -159,8 +159,8 @@ def test_init_generates_configuration_for_a_dynamic_zone(
 ) -> None:
     site, _ = sites
     site.serve(UPDATE_POLICY, chroot=chroot)
-    site.open_web(80, "192.0.2.1", "192.0.2.2")
-    site.open_web(25, "192.0.2.3")
+    site.start_web_servers(80, "192.0.2.1", "192.0.2.2")
+    site.start_web_servers(25, "192.0.2.3")
     result = site.init("www.example.org", "api.example.org", "mail.example.org")
     assert parse_config(result) == {
         "election": "singleton",
@@ -184,7 +184,7 @@ def test_init_generates_configuration_for_a_dynamic_zone(
 def test_init_generates_configuration_for_a_static_zone_file(sites: tuple[Site, Site]) -> None:
     site, _ = sites
     site.serve("")
-    site.open_web(80, "192.0.2.1", "192.0.2.2")
+    site.start_web_servers(80, "192.0.2.1", "192.0.2.2")
     path = site.directory / "dnslb.toml"
     path.write_text("# Nothing but comments, as from the Debian package.\n")
     result = site.init("www.example.org", "-o", str(path))
@@ -194,7 +194,7 @@ def test_init_generates_configuration_for_a_static_zone_file(sites: tuple[Site, 
     assert (config["provider"], config["file-dir"]) == ("file", str(site.directory))
     assert "nothing would change" in result.stderr
     assert "2 of 2 endpoints healthy from this machine" in site.run("check", str(path)).stdout
-    site.close_web("192.0.2.2")
+    site.stop_web_servers("192.0.2.2")
     check_result = site.run("check", str(path))
     assert check_result.returncode == 0
     assert '"www.example.org": 192.0.2.2 failed its health check: http' in check_result.stderr
@@ -208,8 +208,8 @@ def test_init_generates_octodns_configuration_for_a_hosted_zone(sites: tuple[Sit
     site, remote_site = sites
     remote_site.serve("", "ns.hetzner.com", ns="helium.ns.hetzner.com.")
     (site.directory / "resolv.conf").write_text(f"nameserver {remote_site.netns.address}\n")
-    site.open_web(80, "192.0.2.1", "192.0.2.2")
-    site.close_web("192.0.2.1")
+    site.start_web_servers(80, "192.0.2.1", "192.0.2.2")
+    site.stop_web_servers("192.0.2.1")
     with site.netns.inside():
         vhost_server = HTTPServer(("192.0.2.1", 80), SingleHostHandler)
     threading.Thread(target=vhost_server.serve_forever, daemon=True).start()
@@ -238,7 +238,7 @@ def test_init_recognizes_cloudflare_and_reads_the_origins_from_its_api(
     if uses_resolver:
         (site.directory / "resolv.conf").write_text(f"nameserver {remote_site.netns.address}\n")
         flags = []
-    site.open_web(80, "192.0.2.3")
+    site.start_web_servers(80, "192.0.2.3")
     api = Cloudflare()
     api.add("www.example.org", "192.0.2.3", proxied=True)
     (token := site.directory / "token").write_text(api.token)
@@ -260,7 +260,7 @@ def test_init_needs_provider_settings_for_unrecognized_name_servers(
     site, remote_site = sites
     remote_site.serve(UPDATE_POLICY)
     (site.directory / "resolv.conf").write_text(f"nameserver {remote_site.netns.address}\n")
-    site.open_web(80, "192.0.2.1", "192.0.2.2")
+    site.start_web_servers(80, "192.0.2.1", "192.0.2.2")
     result = site.init("www.example.org")
     assert "provider" not in parse_config(result)
     assert (

@@ -19,7 +19,7 @@ def test_total_outage_is_logged_as_an_error_until_it_resolves(tmp_path: Path) ->
             return [line for line in lines if line.get("fields", {}).get("kind") == "all-down"]
 
         instance.start("-json-logging")
-        instance.wait_answer("1", "2")
+        instance.wait_octets("1", "2")
         for endpoint in instance.endpoints:
             endpoint.down()
         instance.wait(lambda: len(all_down_lines()) > 0)

@@ -37,16 +37,16 @@ def has_round_trips(instance: DaemonHarness) -> list[bool]:
 
 def test_refusing_and_hanging_endpoints_leave_and_return(instance: DaemonHarness) -> None:
     instance.start()
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     instance.endpoints[1].down()
-    instance.wait_answer("1")
+    instance.wait_octets("1")
     instance.endpoints[1].up()
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     instance.endpoints[0].up(hangs=True)
-    instance.wait_answer("2")
+    instance.wait_octets("2")
     instance.wait(lambda: has_round_trips(instance) == [False, True])
     instance.endpoints[0].up()
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     instance.wait(lambda: has_round_trips(instance) == [True, True])
     assert all({*row["history"]} - {*"9?"} for row in instance.json("endpoints"))
     text = instance.zone.read_text()
@@ -56,7 +56,7 @@ def test_refusing_and_hanging_endpoints_leave_and_return(instance: DaemonHarness
 
 def test_addresses_stay_published_when_all_endpoints_fail(instance: DaemonHarness) -> None:
     instance.start()
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     for endpoint in instance.endpoints:
         endpoint.down()
     instance.wait(lambda: instance.json("status")["loadbalancers"]["down"] == 1)
@@ -69,7 +69,7 @@ def test_addresses_stay_published_when_all_endpoints_fail(instance: DaemonHarnes
 @pytest.mark.parametrize("signum", [signal.SIGKILL, signal.SIGTERM])
 def test_overrides_survive_a_restart(instance: DaemonHarness, signum: int) -> None:
     instance.start()
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     drain_result = instance.ctl("drain", "192.0.2.2", "--reason", "new disk")
     assert drain_result.returncode == 0, drain_result.stderr
     assert "192.0.2.2 was withdrawn from DNS" in drain_result.stdout
@@ -83,13 +83,13 @@ def test_overrides_survive_a_restart(instance: DaemonHarness, signum: int) -> No
     assert instance.zone.read_bytes() == zone_before
     assert instance.ctl("resume").returncode == 0
     assert instance.ctl("clear", "192.0.2.2").returncode == 0
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
 
 
 def test_clear_from_before_a_restart_does_not_end_a_later_drain(instance: DaemonHarness) -> None:
     """Rule 5.9 of `safety.md`."""
     instance.start()
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     late_command, clear = IssuedCommand(), {"kind": "clear", "subjects": ["192.0.2.2"]}
     assert instance.ctl("drain", "192.0.2.2", "--reason", "new disk").returncode == 0
     instance.stop()
@@ -100,14 +100,14 @@ def test_clear_from_before_a_restart_does_not_end_a_later_drain(instance: Daemon
         late_command.post(client, clear, WAIT_TIMEOUT_S)
     assert instance.zone_octets() == {"1"}
     IssuedCommand().post(client, clear, WAIT_TIMEOUT_S)
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
 
 
 def test_drain_wait_returns_only_after_withdrawal_and_ttl_expiry(instance: DaemonHarness) -> None:
     instance.options["ttl"] = 1
     instance.configure()
     instance.start()
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     started_at = time.monotonic()
     drain_result = instance.ctl("drain", "192.0.2.2", "--reason", "new release", "--wait")
     assert (drain_result.returncode, instance.zone_octets()) == (0, {"1"})
@@ -126,7 +126,7 @@ def test_drain_wait_returns_only_after_withdrawal_and_ttl_expiry(instance: Daemo
 
 def test_healthy_endpoints_never_vanish_over_restarts(instance: DaemonHarness) -> None:
     instance.start()
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     for signum in (signal.SIGKILL, signal.SIGTERM, signal.SIGKILL):
         instance.stop(signum)
         instance.start()
@@ -140,7 +140,7 @@ def test_reload_applies_a_valid_file_and_keeps_old_config_for_an_invalid_one(
     instance: DaemonHarness,
 ) -> None:
     instance.start()
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     assert instance.process is not None
     instance.config.write_text(instance.config.read_text() + 'surprise = "yes"\n')
     instance.process.send_signal(signal.SIGHUP)
@@ -154,7 +154,7 @@ def test_reload_applies_a_valid_file_and_keeps_old_config_for_an_invalid_one(
     result = instance.ctl("reload")
     assert (result.returncode, result.stderr) == (0, "")
     assert result.stdout.startswith("the configuration was reloaded: 1 load balancer")
-    instance.wait_answer("1")
+    instance.wait_octets("1")
     removed_endpoint.down()
 
 
@@ -162,7 +162,7 @@ def test_reload_applies_a_valid_file_and_keeps_old_config_for_an_invalid_one(
 def test_hanging_reload_does_not_block_shutdown(instance: DaemonHarness, file_kind: str) -> None:
     """A pipe without a writer hangs like a file on an unreachable mount."""
     instance.start()
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     assert instance.process is not None
     pipe = instance.config if file_kind == "configuration" else instance.directory / "password"
     if file_kind == "secret":
@@ -214,13 +214,13 @@ def test_manual_edit_of_managed_record_is_reverted_and_foreign_one_is_kept(
     instance: DaemonHarness,
 ) -> None:
     instance.start()
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     text = instance.zone.read_text()
     edited_zone = text.replace("192.0.2.2\n", "192.0.2.99\n") + "new IN A 192.0.2.55\n"
     assert edited_zone != text
     instance.zone.write_text(edited_zone)
     instance.ctl("sync")
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     assert "new IN A 192.0.2.55\n" in instance.zone.read_text()
 
 
@@ -236,7 +236,7 @@ def test_an_unknown_rrset_is_held_until_approved(instance: DaemonHarness) -> Non
     instance.wait(lambda: len(held_changes()) == 1)
     assert instance.zone_octets() == {"200"}
     assert instance.ctl("approve", *held_changes()).returncode == 0
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
 
 
 def test_a_cname_and_a_broken_file_are_left_alone(instance: DaemonHarness) -> None:
@@ -275,7 +275,7 @@ def test_plan_shows_changes_without_applying_them(instance: DaemonHarness) -> No
     assert "+ 192.0.2.1" in result.stdout
     assert instance.zone.read_bytes() == zone_before
     instance.start()
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     assert plan().returncode == 0
     instance.endpoints[0].down()
     assert "connection refused" in plan().stdout, "a plan says what the checks said"
@@ -283,6 +283,6 @@ def test_plan_shows_changes_without_applying_them(instance: DaemonHarness) -> No
 
 def test_sigterm_exits_with_0_and_removes_the_socket(instance: DaemonHarness) -> None:
     instance.start()
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     assert instance.stop() == 0
     assert not instance.socket.exists()

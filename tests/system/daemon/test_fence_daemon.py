@@ -163,8 +163,8 @@ def test_records_at_a_new_provider_are_unmanaged_without_our_marker(
     deployment: FencedDeployment, is_copied: bool
 ) -> None:
     instance = deployment.instance
-    bind, instance.publisher = (
-        instance.publisher,
+    bind, instance.provider_toml = (
+        instance.provider_toml,
         f'provider = "file"\nfile-dir = "{instance.zone.parent}"\n',
     )
     instance.configure()
@@ -174,7 +174,7 @@ def test_records_at_a_new_provider_are_unmanaged_without_our_marker(
     deployment.dns_setup.set_values(WWW, "192.0.2.99")
     if is_copied:
         deployment.dns_setup.set_marker(marker.format_marker(FencingToken("tests", 1, 0, "n0")))
-    instance.publisher = bind
+    instance.provider_toml = bind
     instance.configure()
     instance.start()
     if is_copied:

@@ -22,9 +22,9 @@ def instance(tmp_path):
 
 def test_an_outage_before_a_crash_is_explained_after_it(instance) -> None:
     instance.start()
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     instance.endpoints[1].down()
-    instance.wait_answer("1")
+    instance.wait_octets("1")
     instance.wait(lambda: "withdrew 192.0.2.2" in instance.ctl("events").stdout)
 
     def changes() -> list[dict]:
@@ -38,7 +38,7 @@ def test_an_outage_before_a_crash_is_explained_after_it(instance) -> None:
     instance.endpoints[1].up()
     instance.stop(signal.SIGKILL)
     instance.start()
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
 
     result = instance.ctl("--json", "why", "www.example.org", "--at", to_time(outage_at))
     assert result.returncode == 0, result.stderr

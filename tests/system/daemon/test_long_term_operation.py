@@ -104,7 +104,7 @@ class Installation:
         return {r["kind"]: r["sentence"] for r in self.instance.json("status")["attention"]}
 
 
-class Watcher:
+class DnsWatcher:
     """Queries all names in turn, and records the wrong responses."""
 
     def __init__(self, installation: Installation) -> None:
@@ -157,11 +157,11 @@ def test_names_always_resolve_through_a_year_of_operational_events(
     installation.wait_all("192.0.2.1", "192.0.2.2")
     records_before = foreign_records(installation.named)
     pid = instance.process and instance.process.pid
-    with Watcher(installation) as watcher:
+    with DnsWatcher(installation) as watcher:
         replace_an_address(installation, watcher)
         recreate_zone(installation, watcher)
         rotate_the_key(installation)
-        hide_a_name(installation, watcher)
+        shadow_a_name(installation, watcher)
         change_the_policy(installation, watcher)
         endpoints["192.0.2.3"].down()
         installation.wait_all("192.0.2.2")
@@ -175,7 +175,7 @@ def test_names_always_resolve_through_a_year_of_operational_events(
     assert instance.process.pid == pid
 
 
-def replace_an_address(installation: Installation, watcher: Watcher) -> None:
+def replace_an_address(installation: Installation, watcher: DnsWatcher) -> None:
     """The new one comes before the old one goes."""
     watcher.size_counts.clear()
     endpoints = installation.endpoints
@@ -186,7 +186,7 @@ def replace_an_address(installation: Installation, watcher: Watcher) -> None:
     assert watcher.size_counts[1] == 0
 
 
-def recreate_zone(installation: Installation, watcher: Watcher) -> None:
+def recreate_zone(installation: Installation, watcher: DnsWatcher) -> None:
     """Recreate a zone from its initial file, without its journal. Other zones are not affected."""
     zone, server = ZONES[3], installation.named
     watcher.exempt_name = zone
@@ -216,7 +216,7 @@ def rotate_the_key(installation: Installation) -> None:
     installation.wait_all("192.0.2.2", "192.0.2.3")
 
 
-def hide_a_name(installation: Installation, watcher: Watcher) -> None:
+def shadow_a_name(installation: Installation, watcher: DnsWatcher) -> None:
     """Create a subzone of one of our zones, which does not contain the name."""
     name, server = f"shop.{ZONES[5]}", installation.named
     watcher.exempt_name = name
@@ -233,7 +233,7 @@ def hide_a_name(installation: Installation, watcher: Watcher) -> None:
     watcher.exempt_name = ""
 
 
-def change_the_policy(installation: Installation, watcher: Watcher) -> None:
+def change_the_policy(installation: Installation, watcher: DnsWatcher) -> None:
     """An outage with `none` empties all names; `keep` restores their addresses, even
     failed ones.
     """

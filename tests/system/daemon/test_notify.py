@@ -14,7 +14,7 @@ from tests.system.harness import DaemonHarness
 
 
 @pytest.fixture
-def heartbeat() -> Iterator[tuple[str, list[str]]]:
+def heartbeat_server() -> Iterator[tuple[str, list[str]]]:
     """Provide the URL of a server, and the paths that were requested."""
     paths: list[str] = []
 
@@ -33,9 +33,11 @@ def heartbeat() -> Iterator[tuple[str, list[str]]]:
         server.shutdown()
 
 
-def test_outage_runs_the_notify_command(tmp_path: Path, heartbeat: tuple[str, list[str]]) -> None:
+def test_outage_runs_the_notify_command(
+    tmp_path: Path, heartbeat_server: tuple[str, list[str]]
+) -> None:
     instance = DaemonHarness(tmp_path)
-    url, paths = heartbeat
+    url, paths = heartbeat_server
     output_file = tmp_path / "heard"
     command = f"sh -c 'cat > {output_file}.new; mv {output_file}.new {output_file}'"
     with instance.config.open("a") as file:
@@ -63,7 +65,7 @@ def test_failover_is_notified_on_request_under_the_installations_name(tmp_path: 
         file.write(f'[notify]\ncommand = "{command}"\nfailovers = true\ninstallation = "eu"\n')
     try:
         instance.start()
-        instance.wait_answer("1", "2")
+        instance.wait_octets("1", "2")
         instance.endpoints[0].down()
         instance.wait(output_file.exists)
         text = json.loads(output_file.read_text())["text"]

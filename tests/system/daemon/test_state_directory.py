@@ -18,7 +18,7 @@ from tests.system.harness import DaemonHarness
 def instance(tmp_path: Path) -> Iterator[DaemonHarness]:
     harness = DaemonHarness(tmp_path, endpoints=3)
     harness.start()
-    harness.wait_answer("1", "2", "3")
+    harness.wait_octets("1", "2", "3")
     assert harness.ctl("drain", "192.0.2.1", "--reason", "new disk").returncode == 0
     yield harness
     harness.close()
@@ -62,4 +62,4 @@ def test_instance_stops_writing_while_another_process_has_its_directory(
         assert "DNS updates stopped" in instance.log
         assert instance.zone_octets() == {"2", "3"}
         assert not (tmp_path / "state" / "state.json").exists()
-    instance.wait_answer("3")
+    instance.wait_octets("3")

@@ -64,7 +64,7 @@ def kinds(instance: DaemonHarness) -> list[str]:
     return [alert["kind"] for alert in instance.json("status")["attention"]]
 
 
-def lags(instance: DaemonHarness) -> list[tuple[str, bool, bool]]:
+def lagging_servers(instance: DaemonHarness) -> list[tuple[str, bool, bool]]:
     """Return the zone's servers that do not serve the published records, for any reason."""
     (zone,) = instance.json("status")["zones"]
     return [(lag["server"], lag["silent"], lag["overdue"]) for lag in zone["lagging"]]
@@ -83,7 +83,7 @@ def test_withdrawal_is_marked_published_once_the_server_serves_it(
 ) -> None:
     server = serve(instance, named)
     instance.start()
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     instance.wait(lambda: last_change(instance)["state"] == "published")
     instance.endpoints[1].down()
     instance.wait(lambda: last_change(instance)["after"] == ["192.0.2.1"])
@@ -99,7 +99,7 @@ def test_server_that_is_down_delays_no_change_and_is_named_until_it_responds(
 ) -> None:
     server = serve(instance, named)
     instance.start()
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     instance.wait(lambda: last_change(instance)["state"] == "published")
     server.stop()
     for endpoint, octets in (
@@ -107,7 +107,7 @@ def test_server_that_is_down_delays_no_change_and_is_named_until_it_responds(
         (instance.endpoints[1].up, ("1", "2")),
     ):
         endpoint()
-        instance.wait_answer(*octets)
+        instance.wait_octets(*octets)
     alert = instance.wait_alert("not-published")
     assert alert["severity"] == "warning"
     assert f"127.0.0.1:{server.port} does not respond (connection refused)" in alert["sentence"]
@@ -129,11 +129,11 @@ def test_changes_are_written_while_a_server_never_responds(instance: DaemonHarne
         instance.more = f'verify-servers = "127.0.0.1:{unread_socket.getsockname()[1]}"\n'
         instance.configure()
         instance.start()
-        instance.wait_answer("1", "2")
+        instance.wait_octets("1", "2")
         instance.endpoints[1].down()
-        instance.wait_answer("1")
+        instance.wait_octets("1")
         instance.endpoints[1].up()
-        instance.wait_answer("1", "2")
+        instance.wait_octets("1", "2")
         assert len(changes(instance)) >= 3
         instance.wait(lambda: {change["state"] for change in changes(instance)} == {"applied"})
         assert instance.stop() == 0
@@ -141,7 +141,7 @@ def test_changes_are_written_while_a_server_never_responds(instance: DaemonHarne
 
 def test_change_stays_applied_without_verification_servers(instance: DaemonHarness) -> None:
     instance.start()
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     instance.wait(lambda: last_change(instance)["state"] == "applied")
     assert "not-published" not in kinds(instance)
 
@@ -165,7 +165,7 @@ def test_a_secondary_of_bind_lags_until_it_transfers(tmp_path: Path, named: Star
         instance.wait(lambda: "not-published" in kinds(instance))
         instance.wait(lambda: dns_setup.values("www.example.org") == {"192.0.2.1", "192.0.2.2"})
         expected_lags = [(f"127.0.0.1:{secondary.port}", False, True)]
-        instance.wait(lambda: lags(instance) == expected_lags)
+        instance.wait(lambda: lagging_servers(instance) == expected_lags)
         assert f"127.0.0.1:{secondary.port} returns" in instance.ctl("changes").stdout
         assert "dnslb_zone_server_lagging{" in metrics(instance)
         secondary.rndc("retransfer", "example.org")

@@ -12,7 +12,7 @@ import trio
 
 from dnslb.config.syntax.value_parsing import Secret
 from dnslb.daemon.alerting.registry import ActiveAlerts
-from dnslb.daemon.observe.logs import file_of
+from dnslb.daemon.observe.logs import secret_file_of
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import VOTE_STATES, Report
@@ -78,7 +78,7 @@ class EtcdSourceHarness:
         await self.wait(lambda: kind in self.alert_texts)
 
     async def wait_live(self) -> None:
-        await self.wait(lambda: self.source._live_at_mono is not None)
+        await self.wait(lambda: self.source._connected_at_mono is not None)
 
     async def put_list(self) -> None:
         """Write the monitor list as the lease holder's worker does."""
@@ -91,8 +91,8 @@ class EtcdSourceHarness:
 @pytest.fixture
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shorten the retry delays, for tests that do not concern timing."""
-    monkeypatch.setattr(source, "STABLE_S", 0.3)
-    monkeypatch.setattr(source, "_RECONNECT_BACKOFF", Backoff(first_s=0.05, max_s=0.2))
+    monkeypatch.setattr(source, "STABLE_CONNECTION_S", 0.3)
+    monkeypatch.setattr(source, "_RECONNECT_BACKOFF", Backoff(initial_s=0.05, max_s=0.2))
 
 
 @asynccontextmanager
@@ -116,7 +116,7 @@ async def reader(
         agents=agents,
         clock=clock,
         alerts=alerts,
-        login=Login(user, secret.reveal, file_of(secret)),
+        login=Login(user, secret.reveal, secret_file_of(secret)),
         jitter=lambda: 0.0,
     )
     harness = EtcdSourceHarness(source, agents, Watchable(monitors), alerts)

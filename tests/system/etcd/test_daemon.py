@@ -66,7 +66,7 @@ class Installation:
 
 
 @pytest.fixture
-def made() -> Iterator[list[Installation]]:
+def created_installations() -> Iterator[list[Installation]]:
     installations: list[Installation] = []
     yield installations
     for installation in installations:
@@ -75,12 +75,15 @@ def made() -> Iterator[list[Installation]]:
 
 @pytest.fixture
 def installed(
-    request: pytest.FixtureRequest, tmp_path: Path, etcd: StartEtcd, made: list[Installation]
+    request: pytest.FixtureRequest,
+    tmp_path: Path,
+    etcd: StartEtcd,
+    created_installations: list[Installation],
 ) -> Installation:
     """Return an installation that is not started yet, with the v2 API unless a test requests v3."""
     api: str = getattr(request, "param", "v2")
-    made.append(Installation(tmp_path, etcd(v2=api == "v2"), api))
-    return made[0]
+    created_installations.append(Installation(tmp_path, etcd(v2=api == "v2"), api))
+    return created_installations[0]
 
 
 @both_apis
@@ -105,20 +108,20 @@ def test_two_of_three_agents_decide(installed: Installation) -> None:
     instance = installed.instance
     installed.vote(True, True)
     instance.start()
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     installed.vote(True, False, agents=("ams",))
     installed.assert_stable("1", "2")
     installed.vote(True, False, agents=("fra",))
-    instance.wait_answer("1")
+    instance.wait_octets("1")
     installed.vote(True, True, agents=("waw", "fra"))
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
 
 
 def test_five_minute_old_report_does_not_count(installed: Installation) -> None:
     instance = installed.instance
     installed.vote(True, True)
     instance.start()
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     instance.stop(signal.SIGKILL)
     installed.vote(True, False, agents=("ams",))
     installed.vote(True, False, agents=("fra",), age_s=300)
@@ -128,14 +131,14 @@ def test_five_minute_old_report_does_not_count(installed: Installation) -> None:
     votes = instance.json("endpoints")[1]["votes"]
     assert votes["fra"]["vote"] == "unknown"
     installed.vote(True, False, agents=("fra",))
-    instance.wait_answer("1")
+    instance.wait_octets("1")
 
 
 def test_all_down_leaves_the_name_alone(installed: Installation) -> None:
     instance = installed.instance
     installed.vote(True, True)
     instance.start()
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     installed.vote(False, False)
     instance.wait(lambda: instance.json("status")["loadbalancers"]["down"] == 1)
     installed.assert_stable("1", "2")
@@ -146,7 +149,7 @@ def test_etcd_outage_raises_an_alert_and_leaves_dns_unchanged(installed: Install
     instance, server = installed.instance, installed.server
     installed.vote(True, True)
     instance.start()
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     installed.wait_list()
     server.wipe()
     alert = instance.wait_alert("etcd")
@@ -158,7 +161,7 @@ def test_etcd_outage_raises_an_alert_and_leaves_dns_unchanged(installed: Install
     installed.wait_list()
     installed.assert_stable("1", "2")
     installed.vote(True, False)
-    instance.wait_answer("1")
+    instance.wait_octets("1")
     assert instance.stop() == 0
 
 
@@ -177,7 +180,7 @@ def test_agent_with_wrong_clock_is_reported_and_its_votes_are_ignored(
     instance = installed.instance
     installed.vote(True, True)
     instance.start()
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     stop = threading.Event()
 
     def keep_posting() -> None:
@@ -212,7 +215,7 @@ def test_daemon_starts_while_etcd_is_unreachable(
     assert "connection refused" in installed.alerts()["etcd"]
     installed.server.start()
     installed.vote(True, True)
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     installed.wait_list()
 
 

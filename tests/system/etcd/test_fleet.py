@@ -127,7 +127,7 @@ def run_scenario(fleet: Fleet) -> None:
     fleet.start_agent("ams", fleet.healthd.url)  # ours → Go's healthd → etcd
     fleet.start_agent("fra", f"https://127.0.0.1:{fleet.port}/")  # ours → straight
     go_agent = GoHealthagent("waw", fleet.healthd.url, fleet.certificate("waw"))
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     go_agent.post(True, True)
     instance.wait(lambda: fleet.votes(1) == {"ams": "up", "fra": "up", "waw": "up"})
     # One of them alone is not believed; with one of ours it decides.
@@ -136,9 +136,9 @@ def run_scenario(fleet: Fleet) -> None:
     assert instance.zone_octets() == {"1", "2"}
     go_agent.post(True, True)
     instance.endpoints[1].down()
-    instance.wait_answer("1")
+    instance.wait_octets("1")
     instance.endpoints[1].up()
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     # A Go healthagent's direct report to the daemon supersedes its report through etcd.
     direct_agent = GoHealthagent(
         "waw", f"https://127.0.0.1:{fleet.port}/", fleet.certificate("waw")

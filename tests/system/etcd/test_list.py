@@ -128,9 +128,9 @@ async def test_v2_is_preferred_and_keys_in_both_stores_raise_an_alert(etcd: Star
         assert harness.votes("fra") == "-"
         await harness.put_list()
         assert server.get("monitors") == OWN_LIST
-        assert server.get3("monitors") is None
-        server.delete3("ams")
-        server.delete3("fra")
+        assert server.get_v3("monitors") is None
+        server.delete_v3("ams")
+        server.delete_v3("fra")
         await harness.wait(lambda: harness.alert_texts == {})
 
 
@@ -222,19 +222,19 @@ async def test_wrong_password_raises_an_alert_without_showing_it(
 
 async def test_permission_denied_alert_names_the_missing_permission(etcd: StartEtcd) -> None:
     server = etcd(v2=False)
-    server.v3("auth/user/add", name="dnslb", password="geheim-2")
+    server.call_v3("auth/user/add", name="dnslb", password="geheim-2")
     _lock(server, "v3")
     async with reader(server.url, user="dnslb", password="geheim-2") as harness:
         await harness.wait_alert("etcd")
         (alert,) = harness.alerts._alerts.values()
         assert "permission denied (key monitors)). " in alert.sentence
         assert alert.next.startswith("grant the etcd user dnslb read access to each agent's key")
-        server.v3("auth/role/add", name="few")
+        server.call_v3("auth/role/add", name="few")
         kinds = {"monitors": "READWRITE", **dict.fromkeys(AGENTS, "READ")}
         for key, kind in kinds.items():
             permission = {"permType": kind, "key": b64encode(key.encode()).decode()}
-            server.v3("auth/role/grant", name="few", perm=permission)
-        server.v3("auth/user/grant", user="dnslb", role="few")
+            server.call_v3("auth/role/grant", name="few", perm=permission)
+        server.call_v3("auth/user/grant", user="dnslb", role="few")
         _fetch_token(server)
         Store(server, "v3").report("ams", {A: True, B: True})
         await harness.wait_votes("ams", "up up")
@@ -284,16 +284,16 @@ def _lock(server: Etcd, api: str) -> None:
         credentials = b64encode(b"root:geheim-1").decode()
         server.authorization = {"Authorization": f"Basic {credentials}"}
         return
-    server.v3("auth/user/add", name="root", password="geheim-1")
-    server.v3("auth/role/add", name="root")
-    server.v3("auth/user/grant", user="root", role="root")
-    server.v3("auth/enable")
+    server.call_v3("auth/user/add", name="root", password="geheim-1")
+    server.call_v3("auth/role/add", name="root")
+    server.call_v3("auth/user/grant", user="root", role="root")
+    server.call_v3("auth/enable")
     _fetch_token(server)
 
 
 def _fetch_token(server: Etcd) -> None:
     server.authorization = {}
-    token = server.v3("auth/authenticate", name="root", password="geheim-1")["token"]
+    token = server.call_v3("auth/authenticate", name="root", password="geheim-1")["token"]
     server.authorization = {"Authorization": token}
 
 

@@ -65,7 +65,7 @@ async def test_watch_resumes_after_a_dropped_connection(
 async def test_alert_clears_only_after_the_new_connection_is_stable(
     etcd: StartEtcd, start_proxy: StartProxy, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(source, "STABLE_S", 3600)
+    monkeypatch.setattr(source, "STABLE_CONNECTION_S", 3600)
     server = etcd()
     store, proxy = Store(server, "v2"), await start_proxy(server)
     async with reader(proxy.url) as harness:
@@ -93,7 +93,7 @@ async def test_keys_are_reread_after_v3_history_compaction(
         await harness.wait(lambda: "etcd" in harness.alert_texts)
         for _ in range(3):
             store.report("ams", {A: True, B: False})
-        server.compact(server.put3("other", "x"))
+        server.compact(server.put_v3("other", "x"))
         read = harness.source._v3.read
         read_keys: list[str] = []
 

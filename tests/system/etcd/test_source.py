@@ -81,7 +81,7 @@ async def test_unchecked_slots_and_positions_are_honoured(etcd: StartEtcd, api: 
         await harness.wait(lambda: harness.source.counters["reports"] == 2)
         # Who fetched which list cannot be known so soon: what contradicts itself is no vote.
         assert harness.votes("ams") == "unknown unknown"
-        harness.source._monitor_list._same_since_mono = trio.current_time() - 3600
+        harness.source._monitor_list._unchanged_since_mono = trio.current_time() - 3600
         store.put("fra", stored_list([(A, True), (A, False)], at=time.time()))
         await harness.wait_votes("fra", "up down")
 

@@ -35,7 +35,7 @@ class HoldingProxy:
         self._released.clear()
         self._armed.set()
 
-    def cut(self) -> None:
+    def drop_all(self) -> None:
         """Drop every message from now on."""
         self._is_cut = True
 

@@ -16,18 +16,18 @@ from pathlib import Path
 
 from dnslb.election.raft.network.handshake import MAGIC
 
-CONNECTIONS = 250
+CONNECTION_COUNT = 250
 """More connections per address than the port allows (`PortLimits`)."""
-SPARE_FILES = 200
+SPARE_FDS = 200
 # Of one host's many addresses; members come from the first one, too.
-SOURCES = ("127.0.0.1", "127.0.0.2")
-HELLO = b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + bytes(64)
+SOURCE_IPS = ("127.0.0.1", "127.0.0.2")
+TLS_CLIENT_HELLO = b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + bytes(64)
 StallStrategy = Callable[[socket.socket, int], socket.socket]
 
 
 def stall_handshake(sock: socket.socket, index: int) -> socket.socket:
     """Stall in the TLS handshake, sending nothing or only part of the first message."""
-    sock.sendall(HELLO[: index % len(HELLO)])
+    sock.sendall(TLS_CLIENT_HELLO[: index % len(TLS_CLIENT_HELLO)])
     return sock
 
 
@@ -91,13 +91,13 @@ class IdleClients:
 def idle_clients(cert_path: Path, *ports: int) -> Iterator[list[IdleClients]]:
     """Keep the idle connections open within the context. ``cert_path`` is a non-member's certificate."""
     soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
-    fd_count = CONNECTIONS + SPARE_FILES
+    fd_count = CONNECTION_COUNT + SPARE_FDS
     resource.setrlimit(
         resource.RLIMIT_NOFILE, (min(max(soft_limit, fd_count), hard_limit), hard_limit)
     )
     strategies = (stall_handshake, stall_greeting(cert_path), stall_greeting(cert_path))
-    variants = list(itertools.product(ports, SOURCES, strategies))
-    groups = [IdleClients(*variant, CONNECTIONS // len(variants)) for variant in variants]
+    variants = list(itertools.product(ports, SOURCE_IPS, strategies))
+    groups = [IdleClients(*variant, CONNECTION_COUNT // len(variants)) for variant in variants]
     try:
         yield groups
     finally:

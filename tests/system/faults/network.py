@@ -22,7 +22,7 @@ from tests.programs import require_program
 _PROGRAMS = ("ip", "nsenter", "unshare")
 _HOLDER_COMMAND = ("unshare", "--net", "sh", "-c", "ip link set lo up && echo && exec cat")
 # A rule drops without an error, and can match the sender, which a blackhole route cannot.
-_CUT_PRIORITY = 100
+_DROP_RULE_PRIORITY = 100
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +38,7 @@ class NetNamespace:
 
     @property
     def namespaces(self) -> tuple[str, ...]:
-        """Return the namespaces that a process must `enter` to run there."""
+        """Return the namespaces that a process must `enter_namespace` to run there."""
         return () if self.pid is None else (f"/proc/{self.pid}/ns/net",)
 
     @property
@@ -61,7 +61,7 @@ class Network:
     """
 
     hosts: dict[str, NetNamespace] = field(default_factory=dict)
-    _holders: list[subprocess.Popen[bytes]] = field(default_factory=list)
+    _netns_processes: list[subprocess.Popen[bytes]] = field(default_factory=list)
     _router: NetNamespace = HOST_NETNS
 
     def build(self, *hosts: str) -> None:
@@ -70,13 +70,13 @@ class Network:
         for index, host in enumerate(hosts, 1):
             pid, gateway, address = self._start_holder(), f"10.0.{index}.1", f"10.0.{index}.2"
             self.hosts[host] = netns = NetNamespace(address, address, pid)
-            _ip(
+            _run_ip(
                 self._router,
                 f"link add to-{host} type veth peer name out netns {pid}",
                 f"address add {gateway}/24 dev to-{host}",
                 f"link set to-{host} up",
             )
-            _ip(
+            _run_ip(
                 netns,
                 f"address add {address}/24 dev out",
                 "link set out up",
@@ -86,19 +86,19 @@ class Network:
     def _start_holder(self) -> int:
         """A process that keeps a namespace until we are gone; its id."""
         holder = subprocess.Popen(_HOLDER_COMMAND, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
-        self._holders.append(holder)
+        self._netns_processes.append(holder)
         assert holder.stdout is not None
         assert holder.stdout.read(1) == b"\n"
         return holder.pid
 
     def close(self) -> None:
-        for holder in self._holders:
+        for holder in self._netns_processes:
             holder.kill()
             holder.communicate()
 
     # -------------------------------------------------------------------------------- cutting
 
-    def cut(self, *routes: tuple[str, str]) -> None:
+    def partition(self, *routes: tuple[str, str]) -> None:
         """Drop the packets from the first host to the second, for each of ``routes``."""
         self._change("add", routes)
 
@@ -107,22 +107,22 @@ class Network:
         self._change("delete", routes)
 
     def _change(self, verb: str, routes: tuple[tuple[str, str], ...]) -> None:
-        _ip(
+        _run_ip(
             self._router,
             *(
                 f"rule {verb} from {self.hosts[source].address} to {self.hosts[target].address} "
-                f"priority {_CUT_PRIORITY} blackhole"
+                f"priority {_DROP_RULE_PRIORITY} blackhole"
                 for source, target in routes
             ),
         )
 
 
-def both_ways(host: str, *peers: str) -> tuple[tuple[str, str], ...]:
+def routes_between(host: str, *peers: str) -> tuple[tuple[str, str], ...]:
     """Nothing passes between ``host`` and each of the others."""
     return tuple(route for peer in peers for route in ((host, peer), (peer, host)))
 
 
-def _ip(netns: NetNamespace, *commands: str) -> None:
+def _run_ip(netns: NetNamespace, *commands: str) -> None:
     _run(netns, "ip", "-batch", "-", stdin="\n".join(commands))
 
 
@@ -137,14 +137,14 @@ def _run(netns: NetNamespace, *command: str, stdin: str = "") -> None:
 def _in_namespace(namespace: str) -> Iterator[None]:
     """Enter the namespace with this thread only, and leave it afterwards."""
     with open("/proc/thread-self/ns/net", "rb") as original_ns:
-        enter(namespace)
+        enter_namespace(namespace)
         try:
             yield
         finally:
             _set_namespace(original_ns.fileno())
 
 
-def enter(namespace: str) -> None:
+def enter_namespace(namespace: str) -> None:
     """Move this thread into the namespace."""
     with open(namespace, "rb") as target_ns:
         _set_namespace(target_ns.fileno())

@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.tidy import ROOT
 
 
-def blocks(page: str, language: str) -> list[str]:
+def code_blocks(page: str, language: str) -> list[str]:
     """Return the page's code blocks in this language."""
     code_blocks: list[str] = []
     lines: list[str] | None = None

@@ -26,7 +26,7 @@ from dnslbctl.connection.session import READ_TIMEOUT_S
 from dnslbctl.pages.headline import headline
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.system.faults.network import HOST_NETNS, MakeNetwork, NetNamespace
-from tests.system.guides.code_blocks import blocks
+from tests.system.guides.code_blocks import code_blocks
 from tests.system.harness import CLI, DaemonHarness
 from tests.system.provider_setups import ZONE, BindSetup
 from tests.system.servers.named import StartNamed
@@ -41,7 +41,9 @@ def free_port() -> int:
         return int(probe.getsockname()[1])
 
 
-(FIRST_ZONE,) = [text for text in blocks("docs/getting-started.md", "sh") if "mkdir zones" in text]
+(FIRST_ZONE_SCRIPT,) = [
+    text for text in code_blocks("docs/getting-started.md", "sh") if "mkdir zones" in text
+]
 
 
 class TutorialUser:
@@ -94,8 +96,8 @@ class TutorialUser:
         deadline = time.monotonic() + WAIT_TIMEOUT_S
         expected = [f"192.0.2.{octet}" for octet in last_bytes]
         zone = self.cwd / "zones/example.org.zone"
-        while sorted(re.findall(r"^www.*\s(\S+)$", read(zone), re.MULTILINE)) != expected:
-            assert time.monotonic() < deadline, read(self.log)
+        while sorted(re.findall(r"^www.*\s(\S+)$", read_if_exists(zone), re.MULTILINE)) != expected:
+            assert time.monotonic() < deadline, read_if_exists(self.log)
             time.sleep(0.05)
 
     def close(self) -> None:
@@ -104,7 +106,7 @@ class TutorialUser:
 
 
 def test_tutorial_and_discovery_guide_publish_the_documented_addresses(tmp_path: Path) -> None:
-    script, steps = FIRST_ZONE, blocks("docs/guides/discovery.md", "sh")
+    script, steps = FIRST_ZONE_SCRIPT, code_blocks("docs/guides/discovery.md", "sh")
     for port in ("8001", "8002", "8003", "8004"):
         assert port in "".join((script, *steps))
         test_port = str(free_port())
@@ -117,16 +119,16 @@ def test_tutorial_and_discovery_guide_publish_the_documented_addresses(tmp_path:
             user.wait_for(*octets)
     finally:
         user.close()
-    assert "0 errors" in read(user.log)
+    assert "0 errors" in read_if_exists(user.log)
 
 
 def test_tutorial_shows_the_output_of_its_commands(network: MakeNetwork, tmp_path: Path) -> None:
     page = "docs/getting-started.md"
-    steps = [step for step in blocks(page, "sh") if re.search("dnslbctl (status|why)", step)]
-    user = TutorialUser(tmp_path, FIRST_ZONE, network("host").hosts["host"])
+    steps = [step for step in code_blocks(page, "sh") if re.search("dnslbctl (status|why)", step)]
+    user = TutorialUser(tmp_path, FIRST_ZONE_SCRIPT, network("host").hosts["host"])
     try:
         user.wait_for(1, 2)
-        for step, expected in zip(steps, blocks(page, "text"), strict=True):
+        for step, expected in zip(steps, code_blocks(page, "text"), strict=True):
             *preparation, command = step.splitlines()
             setup_output = user.run_step("\n".join(preparation))
             for in_time in poll_attempts(WAIT_TIMEOUT_S):
@@ -154,11 +156,11 @@ def test_status_is_not_healthy_while_named_serves_a_different_zone_file(
     """The status becomes HEALTHY only once named serves the file that the tutorial writes."""
     host = network("host").hosts["host"]
     zone_copy = tmp_path / "copy.zone"
-    zone = re.search(r"example\.org\.zone <<'END'\n(.*?)END\n", FIRST_ZONE, re.DOTALL)
+    zone = re.search(r"example\.org\.zone <<'END'\n(.*?)END\n", FIRST_ZONE_SCRIPT, re.DOTALL)
     assert zone is not None
     zone_copy.write_text(zone[1])
     server = DefaultPortNamed(host, zone_copy)
-    user = TutorialUser(tmp_path, FIRST_ZONE, host)
+    user = TutorialUser(tmp_path, FIRST_ZONE_SCRIPT, host)
     headlines: list[str] = []
 
     def read_headline() -> str:
@@ -172,7 +174,7 @@ def test_status_is_not_healthy_while_named_serves_a_different_zone_file(
         user.wait_for(1, 2)
         wait_until(lambda: read_headline() == "UPDATING")
         (second_step,) = [
-            step for step in blocks("docs/getting-started.md", "sh") if "echo 'api" in step
+            step for step in code_blocks("docs/getting-started.md", "sh") if "echo 'api" in step
         ]
         user.run_step(second_step)
         wait_until(
@@ -215,7 +217,7 @@ class DefaultPortNamed:
         self._process.wait()
 
 
-SSH = """\
+FAKE_SSH_SCRIPT = """\
 #!/bin/sh
 host=$1; shift
 [ "$host" != dns1 ] || exec sh -c "$*"
@@ -226,18 +228,18 @@ while [ -e restarting ]; do sleep 0.05; done
 
 
 def test_rolling_deploy_stops_at_a_server_that_does_not_recover(tmp_path: Path) -> None:
-    (script,) = blocks("docs/guides/rolling-deploys.md", "sh")
+    (script,) = code_blocks("docs/guides/rolling-deploys.md", "sh")
     script = script.replace("--timeout 60", "--timeout 1")
     instance = DaemonHarness(tmp_path, endpoints=3, ttl=1)
     restart_flag = tmp_path / "restarting"
     ctl = f"#!/bin/sh\nexec {CLI[0]} -m dnslbctl --socket '{instance.socket}' \"$@\"\n"
-    for name, text in (("ssh", SSH), ("dnslbctl", ctl)):
+    for name, text in (("ssh", FAKE_SSH_SCRIPT), ("dnslbctl", ctl)):
         (tmp_path / name).write_text(text)
         (tmp_path / name).chmod(0o755)
     path = f"{tmp_path}:{os.environ['PATH']}"
     try:
         instance.start()
-        instance.wait_answer("1", "2", "3")
+        instance.wait_octets("1", "2", "3")
         deployment = subprocess.Popen(
             ["sh", "-c", script],
             cwd=tmp_path,
@@ -264,7 +266,7 @@ def test_rolling_deploy_stops_at_a_server_that_does_not_recover(tmp_path: Path) 
 
 
 def test_pod_hooks_drain_within_the_grace_period_and_clear_on_start() -> None:
-    pod = yaml.safe_load(blocks("docs/guides/rolling-deploys.md", "yaml")[1])["spec"]
+    pod = yaml.safe_load(code_blocks("docs/guides/rolling-deploys.md", "yaml")[1])["spec"]
     (container,) = pod["containers"]
     variables = {entry["name"]: entry.get("value", "192.0.2.1") for entry in container["env"]}
     calls = {}
@@ -289,19 +291,19 @@ def wait_until(condition: Callable[[], bool]) -> None:
         assert in_time
 
 
-def read(path: Path) -> str:
+def read_if_exists(path: Path) -> str:
     return path.read_text() if path.exists() else ""
 
 
 def test_bind_guide_publishes_to_a_real_named(named: StartNamed, tmp_path: Path) -> None:
-    (conf,) = blocks(BIND_GUIDE, "")
+    (conf,) = code_blocks(BIND_GUIDE, "")
     policy = re.search(r"update-policy \{.*?\};\n", conf, re.DOTALL)
     assert policy is not None
     # Any other change to the zone in these tests is external.
     options = policy[0].replace("{", '{ grant "admin-key." zonesub ANY;', 1)
     dns_setup = BindSetup(tmp_path, named, options)
     foreign_records = dns_setup.foreign()
-    (toml,) = blocks(BIND_GUIDE, "toml")
+    (toml,) = code_blocks(BIND_GUIDE, "toml")
     config = tomllib.loads(toml)
     assert config["provider"] == "bind"
     instance = DaemonHarness(tmp_path)
@@ -309,9 +311,11 @@ def test_bind_guide_publishes_to_a_real_named(named: StartNamed, tmp_path: Path)
     publisher = publisher.replace(
         f'"{config["bind-server"]}"', f'"127.0.0.1:{dns_setup.named.port}"'
     ).replace(f'"{config["bind-key-file"]}"', f'"{dns_setup.key_file}"')
-    instance.publisher = publisher
+    instance.provider_toml = publisher
     instance.configure()
-    commands = [line.split("#")[0].split() for line in blocks(BIND_GUIDE, "sh")[1].splitlines()]
+    commands = [
+        line.split("#")[0].split() for line in code_blocks(BIND_GUIDE, "sh")[1].splitlines()
+    ]
     exit_codes = []
     for command in commands:
         if command[0] == "dnslb" and command[1] in ("check", "plan"):
@@ -344,7 +348,7 @@ def test_readme_configuration_fails_over_with_a_real_named(
     """The example's addresses exist in a private network, so only BIND's port and key differ."""
     host = NetNamespace(pid=network("host").hosts["host"].pid)
     dns_setup = BindSetup(tmp_path, named, place=host)
-    (toml,) = blocks("README.md", "toml")
+    (toml,) = code_blocks("README.md", "toml")
     config = tomllib.loads(toml)
     toml = toml.replace(f'"{config["bind-server"]}"', f'"127.0.0.1:{dns_setup.named.port}"')
     toml = toml.replace(config["bind-key-file"], str(dns_setup.key_file))
@@ -366,19 +370,19 @@ def test_readme_configuration_fails_over_with_a_real_named(
 
 
 def test_bind_guide_key_command_creates_the_granted_key(tmp_path: Path, named: StartNamed) -> None:
-    command = blocks(BIND_GUIDE, "sh")[0].partition("|")[0].split()
+    command = code_blocks(BIND_GUIDE, "sh")[0].partition("|")[0].split()
     path = f"{os.environ['PATH']}:/usr/sbin:/usr/local/sbin"
     result = subprocess.run(
         command, capture_output=True, text=True, check=True, env={**os.environ, "PATH": path}
     )
     (tmp_path / "key").write_text(result.stdout)
     key = load_key(tmp_path / "key")
-    (conf,) = blocks(BIND_GUIDE, "")
+    (conf,) = code_blocks(BIND_GUIDE, "")
     assert f'grant "{key.name}." zonesub A AAAA;' in conf
 
 
 def test_bind_guide_zone_file_is_valid(tmp_path: Path, named: StartNamed) -> None:
-    (text,) = blocks(BIND_GUIDE, "dns")
+    (text,) = code_blocks(BIND_GUIDE, "dns")
     (tmp_path / "zone").write_text(text)
     path = f"{os.environ['PATH']}:/usr/sbin:/usr/local/sbin:/usr/bin"
     result = subprocess.run(

@@ -156,7 +156,7 @@ def test_a_reader_of_the_guide_reaches_a_running_dnslb(migration: Migration) -> 
     # So far nothing at all was written.
     assert m.autodns.version() == version
     assert m.server.get("monitors") == LIST_JSON
-    switch(m)
+    switch_over(m)
     assert m.autodns.foreign() == foreign_records
     roll_back(m)
     assert m.autodns.foreign() == foreign_records
@@ -176,7 +176,7 @@ def do_dry_run(migration: Migration) -> None:
     migration.stop()
 
 
-def switch(migration: Migration) -> None:
+def switch_over(migration: Migration) -> None:
     start, inspect_cmd, approve_cmd = commands("5. Switch")
     migration.start(start)
     migration.wait(lambda: re.search(r"\bheld\b", migration.ctl_output("changes")))

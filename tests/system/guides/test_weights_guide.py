@@ -24,7 +24,7 @@ from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.programs import require_program
 from tests.providers.route53.harness import use_fake_aws_credentials
 from tests.system import daemons
-from tests.system.guides.code_blocks import blocks
+from tests.system.guides.code_blocks import code_blocks
 from tests.system.harness import DaemonHarness
 from tests.system.ports import HOST
 from tests.system.servers import geoip
@@ -34,21 +34,29 @@ from tests.system.servers.pdns import KEY as API_KEY, Pdns, rrset, start_pdns, s
 __all__ = ["named"]
 
 GUIDE = "docs/guides/weights-and-geo.md"
-PLAIN_NAME, POOLS = blocks(GUIDE, "toml")
-LUA_SETTINGS, GEOIP_SETTINGS = blocks(GUIDE, "ini")
-WEIGHTS, NEAREST, ORDER, BY_WEIGHT, BY_NETWORK, BY_CONTINENT, VIEW_RECORDS = blocks(GUIDE, "dns")
-CANARY_SHIFT, _ = blocks(GUIDE, "sh")
-(VIEWS,) = blocks(GUIDE, "text")
-(WEIGHTED,) = blocks(GUIDE, "json")
+PLAIN_NAME_TOML, POOLS_TOML = code_blocks(GUIDE, "toml")
+LUA_SETTINGS, GEOIP_SETTINGS = code_blocks(GUIDE, "ini")
+(
+    WEIGHTED_RECORD,
+    NEAREST_RECORD,
+    ORDERED_RECORD,
+    BY_WEIGHT,
+    BY_NETWORK,
+    BY_CONTINENT,
+    VIEW_RECORDS,
+) = code_blocks(GUIDE, "dns")
+CANARY_SHIFT, _ = code_blocks(GUIDE, "sh")
+(VIEWS,) = code_blocks(GUIDE, "text")
+(WEIGHTED_BATCH,) = code_blocks(GUIDE, "json")
 ROUTE53_BATCHES = {
-    "weight": WEIGHTED,
-    "latency": WEIGHTED.replace('"Weight": 3', '"Region": "eu-central-1"').replace(
+    "weight": WEIGHTED_BATCH,
+    "latency": WEIGHTED_BATCH.replace('"Weight": 3', '"Region": "eu-central-1"').replace(
         '"Weight": 1', '"Region": "us-east-1"'
     ),
 }
 ZONE, WWW = "example.org", "www.example.org"
 FRA, IAD = "192.0.2.1", "198.51.100.1"
-MADRID, CHICAGO, UNLISTED = "203.0.113.0/24", "198.18.1.0/24", "198.18.0.0/24"
+MADRID, CHICAGO, UNLISTED_NETWORK = "203.0.113.0/24", "198.18.1.0/24", "198.18.0.0/24"
 LOCATIONS = {
     FRA: geoip.Location("EU", 50.1, 8.7),
     IAD: geoip.Location("NA", 38.9, -77.5),
@@ -58,12 +66,12 @@ LOCATIONS = {
 StartPdns = Callable[..., Pdns]
 
 
-class Pools(DaemonHarness):
+class PoolsHarness(DaemonHarness):
     """The daemon with the guide's pools, whose checks go to two web servers on loopback."""
 
     def configure(self) -> None:
         super().configure()
-        pools = POOLS.replace("endpoints =", "up-after = 0\nendpoints =")
+        pools = POOLS_TOML.replace("endpoints =", "up-after = 0\nendpoints =")
         for address, server in zip((FRA, IAD), self.endpoints, strict=True):
             local_monitor = f'"http://{HOST}:{server.port}/healthz", address = "{address}"'
             pools = pools.replace(f'"http://{address}/healthz"', local_monitor)
@@ -71,7 +79,7 @@ class Pools(DaemonHarness):
 
     def run_with(self, publisher: str) -> None:
         """Start the daemon with these provider settings, and wait until both pools exist."""
-        self.publisher = f'owner-id = "tests"\n{publisher}'
+        self.provider_toml = f'owner-id = "tests"\n{publisher}'
         self.configure()
         # After a clean stop, the second run need not wait for a predecessor's write.
         self.start()
@@ -91,8 +99,8 @@ class Pools(DaemonHarness):
 
 
 @pytest.fixture
-def pools(tmp_path: Path) -> Iterator[Pools]:
-    instance = Pools(tmp_path)
+def pools(tmp_path: Path) -> Iterator[PoolsHarness]:
+    instance = PoolsHarness(tmp_path)
     yield instance
     instance.close()
 
@@ -109,14 +117,14 @@ def resolve(port: int, *, source: str = HOST, subnet: str = "", name: str = WWW)
 
 
 def geoip_settings(directory: Path) -> str:
-    (directory / "GeoLite2-City.mmdb").write_bytes(geoip.database(LOCATIONS))
+    (directory / "GeoLite2-City.mmdb").write_bytes(geoip.build_database(LOCATIONS))
     return GEOIP_SETTINGS.replace("/var/lib/GeoIP", str(directory))
 
 
 # ---------------------------------------------------------------------------- PowerDNS 4.9
 
 
-class Apex(DaemonHarness):
+class ApexHarness(DaemonHarness):
     """PowerDNS 4.9 with the guide's settings, and the daemon with the guide's plain name."""
 
     def __init__(self, directory: Path) -> None:
@@ -126,7 +134,7 @@ class Apex(DaemonHarness):
 
     def configure(self) -> None:
         super().configure()
-        table = f"{PLAIN_NAME}up-after = 0\n"
+        table = f"{PLAIN_NAME_TOML}up-after = 0\n"
         for address, server in zip((FRA, IAD), self.endpoints, strict=True):
             local_monitor = (
                 f'{{ monitor = "http://{HOST}:{server.port}/healthz", address = "{address}" }}'
@@ -134,7 +142,7 @@ class Apex(DaemonHarness):
             table = table.replace(f'"http://{address}/healthz"', local_monitor)
         self.config.write_text(self.config.read_text().partition("[lb.")[0] + table)
 
-    def steer(self, records: str) -> None:
+    def start_with_records(self, records: str) -> None:
         """Add the records, and start the daemon. Its first write clears PowerDNS's caches."""
         self.server.edit(ZONE, records)
         # After a clean stop, the second run need not wait for a predecessor's write.
@@ -146,7 +154,7 @@ class Apex(DaemonHarness):
     def wait_published(self, *addresses: str) -> None:
         self.wait(lambda: set(self.json(f"why/up.{ZONE}")["published"] or ()) == set(addresses))
 
-    def shift(self, fra: object = 95, iad: object = 5) -> None:
+    def shift_weights(self, fra: object = 95, iad: object = 5) -> None:
         """Run the guide's command for a canary shift, with these weights."""
         (key := self.directory / "key").write_text(f"{API_KEY}\n")
         command = CANARY_SHIFT.replace("/etc/dnslb/powerdns-key", str(key))
@@ -154,7 +162,7 @@ class Apex(DaemonHarness):
         command = command.replace(f"{FRA}=95 {IAD}=5", f"{FRA}={fra} {IAD}={iad}")
         subprocess.run(["sh", "-c", command], check=True, timeout=WAIT_TIMEOUT_S)
 
-    def query(self, rtype: str = "A", subnet: str = UNLISTED) -> set[str]:
+    def query(self, rtype: str = "A", subnet: str = UNLISTED_NETWORK) -> set[str]:
         """Return the addresses in one response for the apex, which must not be an error."""
         options = [dns.edns.ECSOption.from_text(subnet)]
         query = dns.message.make_query(ZONE, rtype, use_edns=0, options=options)
@@ -167,16 +175,16 @@ class Apex(DaemonHarness):
 
 
 @pytest.fixture
-def apex(tmp_path: Path) -> Iterator[Apex]:
-    instance = Apex(tmp_path)
+def apex(tmp_path: Path) -> Iterator[ApexHarness]:
+    instance = ApexHarness(tmp_path)
     yield instance
     instance.close()
     instance.server.stop()
 
 
 @pytest.mark.long
-def test_apex_is_split_by_weight_among_healthy_servers(apex: Apex) -> None:
-    apex.steer(WEIGHTS)
+def test_apex_is_split_by_weight_among_healthy_servers(apex: ApexHarness) -> None:
+    apex.start_with_records(WEIGHTED_RECORD)
     counts = apex.count(400)
     # The mean is 300 and the standard deviation 8.7, so chance fails this once in 10**11 runs.
     assert 240 < counts[FRA] < 360
@@ -187,12 +195,12 @@ def test_apex_is_split_by_weight_among_healthy_servers(apex: Apex) -> None:
 
 
 @pytest.mark.long
-def test_canary_gets_its_share_and_weight_zero_is_a_last_resort(apex: Apex) -> None:
-    apex.steer(WEIGHTS)
-    apex.shift()
+def test_canary_gets_its_share_and_weight_zero_is_a_last_resort(apex: ApexHarness) -> None:
+    apex.start_with_records(WEIGHTED_RECORD)
+    apex.shift_weights()
     # The mean is 50; chance fails this less than once in 10**13 runs. The old weights give 250.
     assert 0 < apex.count(1000)[IAD] < 120
-    apex.shift(0, 100)
+    apex.shift_weights(0, 100)
     assert apex.count(50) == {IAD: 50}
     apex.endpoints[1].down()
     apex.wait_published(FRA)
@@ -200,18 +208,18 @@ def test_canary_gets_its_share_and_weight_zero_is_a_last_resort(apex: Apex) -> N
 
 
 @pytest.mark.long
-def test_malformed_or_missing_weights_leave_the_apex_resolvable(apex: Apex) -> None:
-    apex.server.edit(ZONE, WEIGHTS)
+def test_malformed_or_missing_weights_leave_the_apex_resolvable(apex: ApexHarness) -> None:
+    apex.server.edit(ZONE, WEIGHTED_RECORD)
     apex.server.change(ZONE, rrset(f"up.{ZONE}", "A", FRA, IAD))
     for weight in ("0.5", "-1", "", "3,", "five", "9" * 30):
-        apex.shift(weight, weight)
+        apex.shift_weights(weight, weight)
         assert apex.query() in ({FRA}, {IAD}, {FRA, IAD})
     apex.server.change(ZONE, rrset(f"weights.{ZONE}", "TXT"))
     assert apex.query() in ({FRA}, {IAD})
 
 
-def test_drained_server_leaves_the_apex(apex: Apex) -> None:
-    apex.steer(WEIGHTS)
+def test_drained_server_leaves_the_apex(apex: ApexHarness) -> None:
+    apex.start_with_records(WEIGHTED_RECORD)
     assert apex.ctl("drain", FRA, "--reason", "maintenance").returncode == 0
     apex.wait_published(IAD)
     assert apex.count(50) == {IAD: 50}
@@ -219,15 +227,17 @@ def test_drained_server_leaves_the_apex(apex: Apex) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("records", "fallback_ip"), [(NEAREST, FRA), (ORDER, IAD)], ids=["nearest", "order"]
+    ("records", "fallback_ip"),
+    [(NEAREST_RECORD, FRA), (ORDERED_RECORD, IAD)],
+    ids=["nearest", "order"],
 )
 def test_apex_is_steered_by_location_among_healthy_servers(
-    apex: Apex, records: str, fallback_ip: str
+    apex: ApexHarness, records: str, fallback_ip: str
 ) -> None:
     def answers() -> list[set[str]]:
-        return [apex.query(subnet=subnet) for subnet in (MADRID, CHICAGO, UNLISTED)]
+        return [apex.query(subnet=subnet) for subnet in (MADRID, CHICAGO, UNLISTED_NETWORK)]
 
-    apex.steer(records)
+    apex.start_with_records(records)
     assert answers() == [{FRA}, {IAD}, {fallback_ip}]
     apex.endpoints[0].down()
     apex.wait_published(IAD)
@@ -238,8 +248,12 @@ def test_apex_is_steered_by_location_among_healthy_servers(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("records", [WEIGHTS, NEAREST, ORDER], ids=["weights", "nearest", "order"])
-def test_ipv6_copy_returns_no_address_or_an_unlisted_one(apex: Apex, records: str) -> None:
+@pytest.mark.parametrize(
+    "records",
+    [WEIGHTED_RECORD, NEAREST_RECORD, ORDERED_RECORD],
+    ids=["weights", "nearest", "order"],
+)
+def test_ipv6_copy_returns_no_address_or_an_unlisted_one(apex: ApexHarness, records: str) -> None:
     steering_record = records[records.index(f"{ZONE}. 30 IN LUA A ") :]
     apex.server.edit(ZONE, records + re.sub(r"\bA\b", "AAAA", steering_record))
     apex.server.change(ZONE, rrset(f"up.{ZONE}", "A", FRA))
@@ -273,7 +287,7 @@ def powerdns_provider(server: Pdns) -> str:
 
 @pytest.mark.long
 def test_powerdns_splits_responses_by_weight_until_a_pool_fails(
-    pools: Pools, powerdns: StartPdns
+    pools: PoolsHarness, powerdns: StartPdns
 ) -> None:
     server = powerdns(BY_WEIGHT)
     pools.run_with(powerdns_provider(server))
@@ -287,7 +301,7 @@ def test_powerdns_splits_responses_by_weight_until_a_pool_fails(
 
 @pytest.mark.long
 def test_powerdns_steers_by_network_and_a_site_can_be_drained(
-    pools: Pools, powerdns: StartPdns
+    pools: PoolsHarness, powerdns: StartPdns
 ) -> None:
     server = powerdns(BY_NETWORK)
     pools.run_with(powerdns_provider(server))
@@ -299,14 +313,20 @@ def test_powerdns_steers_by_network_and_a_site_can_be_drained(
 
 @pytest.mark.long
 def test_powerdns_steers_by_continent_until_a_pool_fails(
-    pools: Pools, powerdns: StartPdns, tmp_path: Path
+    pools: PoolsHarness, powerdns: StartPdns, tmp_path: Path
 ) -> None:
     require_program("libgeoipbackend.so")
     server = powerdns(BY_CONTINENT, geoip_settings(tmp_path))
     pools.run_with(powerdns_provider(server))
-    assert [resolve(server.port, subnet=subnet) for subnet in (MADRID, UNLISTED)] == [FRA, IAD]
+    assert [resolve(server.port, subnet=subnet) for subnet in (MADRID, UNLISTED_NETWORK)] == [
+        FRA,
+        IAD,
+    ]
     pools.fail_fra()
-    assert [resolve(server.port, subnet=subnet) for subnet in (MADRID, UNLISTED)] == [IAD, IAD]
+    assert [resolve(server.port, subnet=subnet) for subnet in (MADRID, UNLISTED_NETWORK)] == [
+        IAD,
+        IAD,
+    ]
 
 
 @pytest.mark.long
@@ -350,7 +370,7 @@ def test_steering_name_in_the_configuration_is_refused(tmp_path: Path, powerdns:
     ids=["dnslb in the second view", "dnslb in the first view"],
 )
 def test_bind_views_steer_by_network_until_a_pool_fails(
-    pools: Pools, named: StartNamed, fra_network: str
+    pools: PoolsHarness, named: StartNamed, fra_network: str
 ) -> None:
     server = named()
     server_dir, head = server.directory, re.sub(r"\bns1\b", "ns", ZONE_HEAD)
@@ -386,7 +406,7 @@ def aws(monkeypatch: pytest.MonkeyPatch) -> Iterator[MotoRoute53]:
 @pytest.mark.long
 @pytest.mark.parametrize("routing", ROUTE53_BATCHES)
 def test_route53_pools_fail_over_and_the_steering_records_stay(
-    aws: MotoRoute53, pools: Pools, routing: str
+    aws: MotoRoute53, pools: PoolsHarness, routing: str
 ) -> None:
     """Follow the aliases in the stored records, because moto serves no DNS queries."""
     zone_id = aws.add_zone(ZONE)

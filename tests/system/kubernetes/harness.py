@@ -113,7 +113,7 @@ class Replica:
 class Fleet:
     """Real replicas.
 
-    ``publisher`` has the top-level keys for a provider, with {member} replaced by the replica's
+    ``provider_toml`` has the top-level keys for a provider, with {member} replaced by the replica's
     name. ``extra_toml`` applies to all replicas.
     """
 
@@ -127,7 +127,7 @@ class Fleet:
         size: int = 2,
         extra_toml: str = "",
     ) -> None:
-        self.directory, self.publisher, self.extra_toml = directory, publisher, extra_toml
+        self.directory, self.provider_toml, self.extra_toml = directory, publisher, extra_toml
         names = [f"r{i}" for i in range(1, size + 1)]
         self.server = server
         self.endpoints = [Endpoint() for _ in range(endpoints)]
@@ -150,7 +150,7 @@ class Fleet:
             f"k8s-renew-deadline = {DEADLINE_S}\nk8s-retry-period = {RETRY_S}\n"
             f'control-socket = "{replica.socket}"\nverify-servers = "off"\nport = {free_port()}\n'
             f"zone-sync-interval-upload = 0.05\n"
-            f"{self.publisher.replace('{member}', replica.name)}\n{self.extra_toml}\n"
+            f"{self.provider_toml.replace('{member}', replica.name)}\n{self.extra_toml}\n"
             f'[lb."www.example.org"]\nup-after = 0.2\nendpoints = [{entries}]\n'
         )
         return path

@@ -24,15 +24,15 @@ from tests.tidy import ROOT
 
 Object = dict[str, Any]
 ACCOUNT = "dnslb"
-_RBAC = "rbac.authorization.k8s.io"
+_RBAC_GROUP = "rbac.authorization.k8s.io"
 _API_VERSIONS = {
     "Deployment": "apps/v1",
     "Lease": "coordination.k8s.io/v1",
     "NetworkPolicy": "networking.k8s.io/v1",
     "PodDisruptionBudget": "policy/v1",
     "PrometheusRule": "monitoring.coreos.com/v1",
-    "Role": f"{_RBAC}/v1",
-    "RoleBinding": f"{_RBAC}/v1",
+    "Role": f"{_RBAC_GROUP}/v1",
+    "RoleBinding": f"{_RBAC_GROUP}/v1",
     "ServiceMonitor": "monitoring.coreos.com/v1",
     "StatefulSet": "apps/v1",
 }
@@ -108,7 +108,7 @@ class Namespace:
         if self.get("Role", account) is None:
             self.create("ServiceAccount", account)
             self.create("Role", account, rules=rules)
-            role = {"apiGroup": _RBAC, "kind": "Role", "name": account}
+            role = {"apiGroup": _RBAC_GROUP, "kind": "Role", "name": account}
             subject = {"kind": "ServiceAccount", "name": account}
             self.create("RoleBinding", account, roleRef=role, subjects=[subject])
         else:

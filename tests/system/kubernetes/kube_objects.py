@@ -17,8 +17,8 @@ from tests.system.ports import HOST
 
 GATEWAY_GROUP = "gateway.networking.k8s.io"
 NODES = "/api/v1/nodes"
-RBAC = "/apis/rbac.authorization.k8s.io/v1"
-_ROOTS = {
+RBAC_PATH = "/apis/rbac.authorization.k8s.io/v1"
+_API_PATHS = {
     "services": "/api/v1",
     "ingresses": "/apis/networking.k8s.io/v1",
     "gateways": f"/apis/{GATEWAY_GROUP}/v1",
@@ -48,7 +48,7 @@ def _success_json(response: httpx.Response) -> Object:
     return response.json()
 
 
-def _merge(admin: httpx.Client, path: str, patch: Object) -> Object:
+def _merge_patch(admin: httpx.Client, path: str, patch: Object) -> Object:
     headers = {"Content-Type": "application/merge-patch+json"}
     return _success_json(admin.patch(path, json=patch, headers=headers))
 
@@ -108,7 +108,7 @@ class Nodes:
         _success_json(self._kube.admin.post(NODES, json=node))
 
     def patch(self, index: int, **fields: Any) -> None:
-        _merge(self._kube.admin, f"{NODES}/{self.name(index)}", fields)
+        _merge_patch(self._kube.admin, f"{NODES}/{self.name(index)}", fields)
 
     def cordon(self, index: int, *, is_cordoned: bool = True) -> None:
         self.patch(index, spec={"unschedulable": is_cordoned})
@@ -118,7 +118,7 @@ class Nodes:
         timestamp = f"2026-01-02T00:00:{self._heartbeats % 60:02}Z"
         conditions = [{"type": "Ready", "status": "True", "lastHeartbeatTime": timestamp}]
         path = f"{NODES}/{self.name(index)}/status"
-        _merge(self._kube.admin, path, {"status": {"conditions": conditions}})
+        _merge_patch(self._kube.admin, path, {"status": {"conditions": conditions}})
 
     def delete(self, index: int) -> None:
         _success_json(self._kube.admin.delete(f"{NODES}/{self.name(index)}"))
@@ -139,19 +139,19 @@ def grant_cluster_role(
     name = f"{kube.name}-{account}"
     rules = [{"apiGroups": [group], "resources": list(resources), "verbs": list(verbs)}]
     role = {"metadata": {"name": name}, "rules": rules}
-    _success_json(kube.admin.put(f"{RBAC}/clusterroles/{name}", json=role))
+    _success_json(kube.admin.put(f"{RBAC_PATH}/clusterroles/{name}", json=role))
     binding = {
         "metadata": {"name": name},
         "roleRef": {"kind": "ClusterRole", "name": name},
         "subjects": [{"kind": "ServiceAccount", "name": account, "namespace": kube.name}],
     }
-    _success_json(kube.admin.put(f"{RBAC}/clusterrolebindings/{name}", json=binding))
+    _success_json(kube.admin.put(f"{RBAC_PATH}/clusterrolebindings/{name}", json=binding))
     request = {"namespace": "", "group": group, "resource": resources[-1], "verb": verbs[-1]}
     kube.wait_allowed(request, account)
 
 
 def object_path(kube: Namespace, resource: str, name: str = "") -> str:
-    return f"{_ROOTS[resource]}/namespaces/{kube.name}/{resource}/{name}".rstrip("/")
+    return f"{_API_PATHS[resource]}/namespaces/{kube.name}/{resource}/{name}".rstrip("/")
 
 
 def create_object(kube: Namespace, resource: str, name: str) -> None:
@@ -174,7 +174,7 @@ def set_addresses(kube: Namespace, resource: str, name: str, *values: str) -> No
     else:
         ingress_entries = [{"hostname" if value[-1].isalpha() else "ip": value} for value in values]
         status = {"loadBalancer": {"ingress": ingress_entries}}
-    _merge(kube.admin, f"{object_path(kube, resource, name)}/status", {"status": status})
+    _merge_patch(kube.admin, f"{object_path(kube, resource, name)}/status", {"status": status})
 
 
 def define_gateways(kube: Namespace) -> None:
@@ -193,7 +193,7 @@ def define_gateways(kube: Namespace) -> None:
         "spec": {"type": "object", "x-kubernetes-preserve-unknown-fields": True},
         "status": {"type": "object", "properties": {"addresses": addresses}},
     }
-    _define(kube, "Gateway", properties)
+    _define_crd(kube, "Gateway", properties)
 
 
 def define_routes(kube: Namespace) -> None:
@@ -216,10 +216,10 @@ def define_routes(kube: Namespace) -> None:
     condition = fields(type=text, status=text, reason=text, observedGeneration={"type": "integer"})
     entry = fields(parentRef=parent, controllerName=text, conditions=array(condition))
     spec = fields(hostnames=array(text), parentRefs=array(parent))
-    _define(kube, "HTTPRoute", {"spec": spec, "status": fields(parents=array(entry))})
+    _define_crd(kube, "HTTPRoute", {"spec": spec, "status": fields(parents=array(entry))})
 
 
-def _define(kube: Namespace, kind: str, properties: Object) -> None:
+def _define_crd(kube: Namespace, kind: str, properties: Object) -> None:
     plural = f"{kind.lower()}s"
     version = {
         "name": "v1",
@@ -248,7 +248,7 @@ def _define(kube: Namespace, kind: str, properties: Object) -> None:
 
 
 def patch_object(kube: Namespace, resource: str, name: str, **fields: Any) -> None:
-    _merge(kube.admin, object_path(kube, resource, name), fields)
+    _merge_patch(kube.admin, object_path(kube, resource, name), fields)
 
 
 def delete_object(kube: Namespace, resource: str, name: str) -> None:

@@ -19,7 +19,7 @@ from tests.system.raft.observer import Observer
 from tests.system.servers.named import StartNamed
 
 WWW = f"www.{ZONE}"
-LEFT_EPOCH = 4_102_444_800
+LEFTOVER_EPOCH = 4_102_444_800
 IP_A, IP_B = "192.0.2.1", "192.0.2.2"
 
 
@@ -43,7 +43,7 @@ class ReplicaDeployment:
 
     def fail_endpoint(self, address: str) -> None:
         self.fleet.wait(lambda: self.observer.may_fail(address))
-        self.observer.kill(address)
+        self.observer.fail_endpoint(address)
 
     def recover_endpoint(self, address: str) -> None:
         self.fleet.wait(lambda: not self.observer.states[address].published)
@@ -68,7 +68,7 @@ def test_dns_stays_correct_while_the_lease_changes_holders(
 ) -> None:
     dns_setup = BindSetup(tmp_path, named, members=("r1", "r2"))
     # As a singleton whose clock was decades ahead left it.
-    dns_setup.set_marker(f"dnslb owner=tests epoch={LEFT_EPOCH} term=0 nonce=ab")
+    dns_setup.set_marker(f"dnslb owner=tests epoch={LEFTOVER_EPOCH} term=0 nonce=ab")
     deployment = ReplicaDeployment(make_fleet(publisher=dns_setup.toml), dns_setup)
     try:
         check_status_output(deployment)
@@ -87,7 +87,7 @@ def check_status_output(deployment: ReplicaDeployment) -> None:
     fleet = deployment.fleet
     holder = fleet.holder()
     follower = deployment.other_replica(holder)
-    assert deployment.token()[1:3] == (LEFT_EPOCH + 1, 1)
+    assert deployment.token()[1:3] == (LEFTOVER_EPOCH + 1, 1)
     status = fleet.status(follower)
     assert (status["role"], status["leader"], status["term"]) == (
         "follower",

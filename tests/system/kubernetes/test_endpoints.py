@@ -50,9 +50,9 @@ def test_rolling_replacement_of_all_nodes_needs_no_approval(instance: NodeDaemon
     nodes.add(1)
     nodes.add(2)
     instance.start()
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     nodes.cordon(1)
-    instance.wait_answer("2")
+    instance.wait_octets("2")
     output = " ".join(instance.ctl("why", WWW).stdout.split())
     assert f"drained by Kubernetes (node {nodes.name(1)} is cordoned)" in output
     assert f"to undo: kubectl uncordon {nodes.name(1)}" in output
@@ -61,10 +61,10 @@ def test_rolling_replacement_of_all_nodes_needs_no_approval(instance: NodeDaemon
     instance.wait(lambda: "but not drained from DNS" in instance.json(f"why/{WWW}")["sentence"])
     assert instance.zone_octets() == {"2"}
     nodes.add(3)
-    instance.wait_answer("3")
+    instance.wait_octets("3")
     nodes.delete(2)
     nodes.add(4)
-    instance.wait_answer("3", "4")
+    instance.wait_octets("3", "4")
     changes = instance.json(f"why/{WWW}")["changes"]
     assert all(change["after"] and change["state"] != "held" for change in changes)
 
@@ -77,7 +77,7 @@ def test_restart_without_the_api_server_keeps_the_nodes_and_their_cordons(
     instance.nodes.add(2)
     instance.nodes.cordon(2)
     instance.start()
-    instance.wait_answer("1")
+    instance.wait_octets("1")
     instance.stop()
     instance.kubeconfig.unlink()
     instance.start()
@@ -121,7 +121,7 @@ def test_two_clusters_feed_one_name_and_the_outage_of_one_does_not_affect_the_ot
         head = head.replace('election = "singleton"', election)
         instance.config.write_text(f"{head}endpoints-from = {urls}\nup-after = 0\n")
         instance.start()
-        instance.wait_answer("1", "2", "3")
+        instance.wait_octets("1", "2", "3")
 
         def failed_sources() -> list[str]:
             # All nodes are checked at one loopback address, which raises a warning of its own.
@@ -136,7 +136,7 @@ def test_two_clusters_feed_one_name_and_the_outage_of_one_does_not_affect_the_ot
         (failed_source,) = failed_sources()
         assert failed_source.endswith("site=ams")
         instance.nodes.cordon(1)
-        instance.wait_answer("2", "3")
+        instance.wait_octets("2", "3")
 
 
 def test_check_and_plan_read_the_source(instance: NodeDaemonHarness) -> None:

@@ -48,7 +48,7 @@ class Administrator:
                 return
 
     @contextmanager
-    def labelling(self, kind: str) -> Iterator[list[int]]:
+    def keep_relabelling(self, kind: str) -> Iterator[list[int]]:
         """Sets another label all the time; the outcomes."""
         stop, outcomes = threading.Event(), list[int]()
 
@@ -80,14 +80,14 @@ class ReplicaDeployment:
     def wait_values(self, *values: str) -> None:
         self.fleet.wait(lambda: self.dns_setup.values(WWW) == set(values))
 
-    def spec(self) -> Any:
+    def lease_spec(self) -> Any:
         return self.admin.get(LEASE)["spec"]
 
     def wait_renewed(self) -> None:
-        renew_time = self.spec()["renewTime"]
-        self.fleet.wait(lambda: self.spec()["renewTime"] != renew_time)
+        renew_time = self.lease_spec()["renewTime"]
+        self.fleet.wait(lambda: self.lease_spec()["renewTime"] != renew_time)
 
-    def check_flow(self, address: str) -> None:
+    def check_failover(self, address: str) -> None:
         """Check that a failed endpoint is withdrawn, and published again when it recovers."""
         endpoint = self.fleet.endpoints[(IP_A, IP_B).index(address)]
         (other_address,) = {IP_A, IP_B} - {address}
@@ -103,15 +103,15 @@ def test_leader_survives_token_rotation_and_edits_of_lease_and_state(
 ) -> None:
     dns_setup = BindSetup(tmp_path, named)
     deployment = ReplicaDeployment(make_fleet(publisher=dns_setup.toml), dns_setup, kube)
-    term = deployment.spec()["leaseTransitions"]
+    term = deployment.lease_spec()["leaseTransitions"]
     replace_the_tokens(deployment)
     edit_the_lease_all_the_time(deployment)
     edit_the_state_all_the_time(deployment)
-    assert (deployment.fleet.holder(), deployment.spec()["leaseTransitions"]) == (
+    assert (deployment.fleet.holder(), deployment.lease_spec()["leaseTransitions"]) == (
         deployment.holder,
         term,
     )
-    damage_the_state(deployment)
+    corrupt_state(deployment)
 
 
 def replace_the_tokens(deployment: ReplicaDeployment) -> None:
@@ -130,23 +130,23 @@ def replace_the_tokens(deployment: ReplicaDeployment) -> None:
     started_at = time.monotonic()
     while time.monotonic() - started_at < LEASE_S * 1.5:
         deployment.wait_renewed()
-    deployment.check_flow(IP_A)
+    deployment.check_failover(IP_A)
 
 
 def edit_the_lease_all_the_time(deployment: ReplicaDeployment) -> None:
-    with deployment.admin.labelling(LEASE) as outcomes:
+    with deployment.admin.keep_relabelling(LEASE) as outcomes:
         for _ in range(5):
             deployment.wait_renewed()
     assert 409 in outcomes or len(outcomes) > 5
 
 
 def edit_the_state_all_the_time(deployment: ReplicaDeployment) -> None:
-    with deployment.admin.labelling(STATE_MAP):
-        deployment.check_flow(IP_B)
+    with deployment.admin.keep_relabelling(STATE_MAP):
+        deployment.check_failover(IP_B)
     assert deployment.admin.get(STATE_MAP)["metadata"]["labels"]["edit"]
 
 
-def damage_the_state(deployment: ReplicaDeployment) -> None:
+def corrupt_state(deployment: ReplicaDeployment) -> None:
     """The holder rewrites the state from memory, and failover goes on."""
     fleet, admin = deployment.fleet, deployment.admin
     valid_state = admin.get(STATE_MAP)["data"][STATE]

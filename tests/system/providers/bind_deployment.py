@@ -49,7 +49,7 @@ class BindDeployment:
         )
         return {r.to_text().rpartition(".")[2] for rrset in response.answer for r in rrset}
 
-    def wait_answer(self, *octets: str) -> None:
+    def wait_octets(self, *octets: str) -> None:
         self.instance.wait(lambda: self.served_octets() == set(octets))
 
     def kinds(self) -> list[str]:

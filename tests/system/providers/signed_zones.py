@@ -39,7 +39,7 @@ def host(network: MakeNetwork) -> Iterator[NetNamespace]:
     """Move the test, and the threads and processes that it starts, into a private network."""
     # The block of ports and the fork server outlive this test, so create them outside.
     free_port()
-    daemons.prepare()
+    daemons.preload()
     netns = network("host").hosts["host"]
     with netns.inside():
         yield netns

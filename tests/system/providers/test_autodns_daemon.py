@@ -32,7 +32,7 @@ from tests.system.provider_setups import AutoDnsSetup
 
 WWW = "www.example.org"
 NEW_PASSWORD = "ein neues / geheimes"
-RATE = 2.5
+CALLS_PER_S = 2.5
 
 
 class AutoDnsDeployment:
@@ -81,7 +81,7 @@ class AutoDnsDeployment:
         times = sorted(call.received_at for call in self.api.requests)
         for first_at, last_at in zip(times, times[REQUESTS_MAX:], strict=False):
             assert last_at - first_at > 1.0
-        assert len(times) <= RATE * (times[-1] - times[0]) + 2
+        assert len(times) <= CALLS_PER_S * (times[-1] - times[0]) + 2
         assert self.api.throttled_count == 0
 
 
@@ -199,7 +199,7 @@ def test_zone_converges_despite_repeated_api_faults(
     assert deployment.instance.stop() == 0
     assert deployment.autodns.foreign() == foreign_records
     times = [call.received_at for call in deployment.api.requests]
-    assert len(times) <= RATE * (times[-1] - times[0]) + 2
+    assert len(times) <= CALLS_PER_S * (times[-1] - times[0]) + 2
     assert deployment.api.throttled_count == 0
 
 

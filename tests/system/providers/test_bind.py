@@ -34,15 +34,15 @@ def deployment(tmp_path: Path, named: StartNamed) -> Iterator[BindDeployment]:
 def test_new_instance_publishes_and_withdraws_a_failed_endpoint(deployment: BindDeployment) -> None:
     foreign_records = deployment.dns_setup.foreign()
     deployment.instance.start()
-    deployment.wait_answer("1", "2")
+    deployment.wait_octets("1", "2")
     status = deployment.instance.json("status")
     assert (status["provider"], status["fenced"]) == ("bind", True)
     (text,) = deployment.dns_setup.markers()
     assert marker.parse_marker(text).owner_id == "tests"
     deployment.instance.endpoints[0].down()
-    deployment.wait_answer("2")
+    deployment.wait_octets("2")
     deployment.instance.endpoints[0].up()
-    deployment.wait_answer("1", "2")
+    deployment.wait_octets("1", "2")
     assert deployment.instance.stop() == 0
     assert deployment.dns_setup.foreign() == foreign_records
 
@@ -51,20 +51,20 @@ def test_failover_during_named_outage_is_applied_after_its_restart(
     deployment: BindDeployment,
 ) -> None:
     deployment.instance.start()
-    deployment.wait_answer("1", "2")
+    deployment.wait_octets("1", "2")
     deployment.named.stop()
     deployment.instance.endpoints[0].down()
     deployment.instance.wait(
         lambda: "down" in {e["state"] for e in deployment.instance.json("endpoints")}
     )
     deployment.named.start()
-    deployment.wait_answer("2")
+    deployment.wait_octets("2")
 
 
 def test_tsig_secret_never_appears_in_any_output(deployment: BindDeployment) -> None:
     instance = deployment.instance
     instance.start("-debug")
-    deployment.wait_answer("1", "2")
+    deployment.wait_octets("1", "2")
     deployment.named.rndc("freeze", "example.org")
     instance.endpoints[0].down()
     instance.wait(lambda: "rndc thaw" in instance.ctl("status").stdout + instance.log)
@@ -104,7 +104,7 @@ def test_a_daemon_that_sleeps_between_plan_and_write_changes_nothing(
     deployment: BindDeployment,
 ) -> None:
     deployment.instance.start()
-    deployment.wait_answer("1", "2")
+    deployment.wait_octets("1", "2")
     deployment.signal(signal.SIGSTOP)
     deployment.instance.endpoints[0].down()
     deployment.dns_setup.set_marker(RIVAL_MARKER)
@@ -124,7 +124,7 @@ def test_an_update_that_arrives_after_another_took_over_changes_nothing(
     refuse it.
     """
     deployment.instance.start()
-    deployment.wait_answer("1", "2")
+    deployment.wait_octets("1", "2")
     deployment.proxy.hold_next()
     deployment.instance.endpoints[0].down()
     assert deployment.proxy.message_held.wait(timeout=WAIT_TIMEOUT_S)
@@ -190,7 +190,7 @@ def test_foreign_records_are_equal_after_many_random_flips(
     instance.start()
     instance.wait(lambda: instance.json("status")["role"] == "leader")
     try:
-        up_ips = flip(instance, random.Random(7), flips)
+        up_ips = flip_endpoints(instance, random.Random(7), flips)
         expected = {f"{name}. 60 IN A {address}" for name, ips in up_ips.items() for address in ips}
         instance.wait(lambda: {" ".join(line.split()) for line in lines(managed=True)} == expected)
         assert instance.stop() == 0
@@ -201,7 +201,7 @@ def test_foreign_records_are_equal_after_many_random_flips(
     assert server.serial("example.org") - serial > 10
 
 
-def flip(instance: DaemonHarness, rng: random.Random, count: int) -> dict[str, set[str]]:
+def flip_endpoints(instance: DaemonHarness, rng: random.Random, count: int) -> dict[str, set[str]]:
     """Force endpoints up and down, and return those that are up in the end, by name."""
     up_ips: dict[str, set[str]] = {name: set() for name in NAMES}
     flips = [(name, j) for name in NAMES for j in range(1, 5)]

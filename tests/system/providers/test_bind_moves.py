@@ -20,7 +20,7 @@ ROTATED_KEY = replace(KEY, secret=b"the secret that comes after it, as long")
 def deployment(tmp_path: Path, named: StartNamed) -> Iterator[BindDeployment]:
     harness = BindDeployment(tmp_path, named)
     harness.instance.start()
-    harness.wait_answer("1", "2")
+    harness.wait_octets("1", "2")
     yield harness
     harness.close()
 
@@ -46,7 +46,7 @@ def test_a_rotated_key_needs_no_restart(deployment: BindDeployment, tmp_path: Pa
     deployment.named.rndc("reconfig")
     reload(deployment, tmp_path, deployment.named, deployment.named.port)
     deployment.instance.endpoints[0].down()
-    deployment.wait_answer("2")
+    deployment.wait_octets("2")
     assert_healthy(deployment)
 
 
@@ -57,9 +57,9 @@ def test_a_moved_server_needs_no_restart(
     old_server = deployment.named
     deployment.named = named(NamedZone("example.org"), keys=(ROTATED_KEY, ADMIN_KEY))
     reload(deployment, tmp_path, deployment.named, deployment.proxy.port)
-    deployment.wait_answer("1", "2")
+    deployment.wait_octets("1", "2")
     assert_healthy(deployment)
     old_records = old_server.records("example.org")
     deployment.instance.endpoints[0].down()
-    deployment.wait_answer("2")
+    deployment.wait_octets("2")
     assert old_server.records("example.org") == old_records

@@ -81,7 +81,7 @@ def test_provider_table_with_zone_ids_survives_a_restart_and_a_rotated_token(
     instance: DaemonHarness, api: Cloudflare
 ) -> None:
     api.may_list_zones, old_records = False, api.fields_at(WWW, *FIELDS)
-    instance.publisher = 'owner-id = "tests"\n'
+    instance.provider_toml = 'owner-id = "tests"\n'
     instance.more = (
         f'[provider.edge]\ntype = "cloudflare"\ncloudflare-url = "{api.url}"\n'
         f'cloudflare-token = "file:{instance.directory}/token"\nverify-servers = "off"\n'
@@ -111,15 +111,15 @@ def test_switch_from_octodns_changes_no_record_and_holds_no_change(
 ) -> None:
     for address in (IP_A, IP_B):
         api.edit(WWW, address, proxied=proxied)
-    native_toml, instance.publisher = (
-        instance.publisher,
+    native_toml, instance.provider_toml = (
+        instance.provider_toml,
         (
             'provider = "octodns"\nowner-id = "tests"\n'
             'octodns-class = "octodns_cloudflare.CloudflareProvider"\n'
         ),
     )
     instance.more = f'[octodns]\ntoken = "{SECRET}"\napi_url = "{api.url}"\n'
-    instance.publisher += 'verify-servers = "off"\n'
+    instance.provider_toml += 'verify-servers = "off"\n'
     instance.configure()
     start_and_adopt(instance)
     instance.endpoints[1].down()
@@ -127,7 +127,7 @@ def test_switch_from_octodns_changes_no_record_and_holds_no_change(
     assert instance.stop() == 0
     old_records, api.snapshots = api.fields_at(WWW, "id", *FIELDS), []
 
-    instance.publisher, instance.more = native_toml, ""
+    instance.provider_toml, instance.more = native_toml, ""
     instance.configure()
     instance.start()
     instance.wait(lambda: len(api.snapshots) >= 3)  # The marker is deleted, posted and patched.

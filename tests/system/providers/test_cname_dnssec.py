@@ -47,7 +47,7 @@ from tests.system.servers.unbound import validating_unbound
 __all__ = ["host", "knot", "named", "network"]
 pytestmark = pytest.mark.long
 
-SWITCHES = 100
+SWITCH_COUNT = 100
 
 
 def allow_updates(powerdns_directory: Path) -> None:
@@ -116,7 +116,7 @@ def test_no_empty_or_bogus_response_during_100_failovers(
         continuous_queries() as results,
         daemon.running(),
     ):
-        for switch in range(SWITCHES):
+        for switch in range(SWITCH_COUNT):
             daemon.wait(daemon.is_settled)
             endpoint = daemon.endpoints[switch % 2]
             endpoint.down()
@@ -127,7 +127,7 @@ def test_no_empty_or_bogus_response_during_100_failovers(
     changes = sum(old != new for old, new in pairwise(results))
     print(f"\n{len(results)} queries, {changes} changes: {dict(Counter(results))}")
     assert set(results) == set(TARGETS), Counter(results)
-    assert changes == SWITCHES
+    assert changes == SWITCH_COUNT
 
 
 def test_record_that_displaces_the_cname_is_reported_and_blocks_only_that_name(
@@ -181,7 +181,7 @@ def delete_then_add_text(update: dns.update.UpdateMessage) -> None:
 # ----------------------------------------------- controls: the faults that the test above can see
 
 
-def delete(update: dns.update.UpdateMessage) -> None:
+def delete_cname(update: dns.update.UpdateMessage) -> None:
     update.delete(WWW, "CNAME")
 
 
@@ -198,8 +198,8 @@ def knot_behind_unbound(host: NetNamespace, knot: StartKnot, tmp_path: Path) -> 
 
 
 def test_resolver_cache_hides_no_gap(knot_behind_unbound: Knot) -> None:
-    for switch in range(SWITCHES):
-        knot_behind_unbound.change(ZONE, delete)
+    for switch in range(SWITCH_COUNT):
+        knot_behind_unbound.change(ZONE, delete_cname)
         assert resolve() == "NXDOMAIN"
         knot_behind_unbound.change(ZONE, add(TARGETS[switch % 2]))
         assert resolve() == TARGETS[switch % 2]
@@ -208,7 +208,7 @@ def test_resolver_cache_hides_no_gap(knot_behind_unbound: Knot) -> None:
 def test_knot_loses_a_signed_cname_that_one_update_deletes_and_adds(
     knot_behind_unbound: Knot,
 ) -> None:
-    knot_behind_unbound.change(ZONE, lambda update: (delete(update), add(TARGETS[1])(update)))
+    knot_behind_unbound.change(ZONE, lambda update: (delete_cname(update), add(TARGETS[1])(update)))
     assert resolve() == "NXDOMAIN"
 
 

@@ -38,9 +38,9 @@ def test_a_provider_that_is_down_delays_nothing_at_the_other(
     instance.configure()
     try:
         instance.start()
-        instance.wait_answer("1", "2")
+        instance.wait_octets("1", "2")
         instance.endpoints[1].down()
-        instance.wait_answer("1")
+        instance.wait_octets("1")
         alert = instance.wait_alert("zone-unknown")
         assert DB in alert["sentence"]
         server.start()

@@ -135,7 +135,7 @@ def test_switch_from_octodns_changes_no_record_and_holds_no_change(
         assert instance.stop() == 0
         old_records = records()[-1]
         aws.history.clear()
-        instance.publisher = f'owner-id = "tests"\nprovider = "route53"\n{provider_keys(aws)}'
+        instance.provider_toml = f'owner-id = "tests"\nprovider = "route53"\n{provider_keys(aws)}'
         instance.configure()
         instance.start()
         instance.wait(

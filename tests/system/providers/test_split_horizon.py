@@ -24,7 +24,7 @@ from tests.system.servers.named import (
 )
 
 __all__ = ["named"]
-LAN = "intranet.example.org"
+INTRANET_NAME = "intranet.example.org"
 
 
 def instance_of(tmp_path: Path, server: Named) -> DaemonHarness:
@@ -48,7 +48,7 @@ def instance_of(tmp_path: Path, server: Named) -> DaemonHarness:
         bind-key-file = "{key}"
         verify-servers = "127.0.0.1:{server.port}"
         [lb]
-        "{LAN}" = [{servers}]
+        "{INTRANET_NAME}" = [{servers}]
     """
     instance.configure()
     return instance
@@ -65,14 +65,18 @@ def test_both_views_follow_one_health_while_one_of_them_is_down(
 
     def inside_ips() -> set[str]:
         records = (line.split() for line in server.records("example.org"))
-        return {fields[-1] for fields in records if fields[0] == f"{LAN}." and fields[3] == "A"}
+        return {
+            fields[-1]
+            for fields in records
+            if fields[0] == f"{INTRANET_NAME}." and fields[3] == "A"
+        }
 
     def outside_ips() -> set[str]:
         records = (line.split() for line in instance.zone.read_text().splitlines())
         return {
             fields[-1]
             for fields in records
-            if fields and fields[0] in (LAN.partition(".")[0], f"{LAN}.")
+            if fields and fields[0] in (INTRANET_NAME.partition(".")[0], f"{INTRANET_NAME}.")
         }
 
     try:
@@ -90,9 +94,11 @@ def test_both_views_follow_one_health_while_one_of_them_is_down(
         instance.wait(lambda: outside_ips() == {"192.0.2.1", "192.0.2.2"})
         server.start()
         instance.wait(lambda: inside_ips() == {"10.0.0.1", "10.0.0.2"})
-        why_path = f"why/{LAN}@inside"
+        why_path = f"why/{INTRANET_NAME}@inside"
         instance.wait(lambda: instance.json(why_path)["changes"][0]["state"] == "published")
-        assert "example.org@inside at inside" in instance.ctl("why", f"{LAN}@inside").stdout
+        assert (
+            "example.org@inside at inside" in instance.ctl("why", f"{INTRANET_NAME}@inside").stdout
+        )
         assert instance.ctl("drain", "10.0.0.1", "--reason", "x").returncode == 0
         assert inside_ips() == {"10.0.0.2"}
         assert outside_ips() == {"192.0.2.1", "192.0.2.2"}

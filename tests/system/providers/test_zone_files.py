@@ -84,7 +84,7 @@ def test_reload_command_that_fails_is_critical_until_it_works(
     server = serve(instance, named)
     server.stop()
     instance.start()
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     instance.wait(lambda: severities(instance, "reload-failed") == ["critical"])
     assert instance.ctl("status", "--check").returncode != 0
     server.start()
@@ -178,7 +178,7 @@ def test_sync_check_after_deploying_a_template_waits_for_the_records_and_the_rel
     instance.configure()
     template = instance.zone.read_text()
     instance.start()
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     instance.zone.write_text(template)
     result = instance.ctl("sync", "example.org", "--check")
     assert (result.returncode, instance.zone_octets()) == (0, {"1", "2"}), result.stdout

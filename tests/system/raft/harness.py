@@ -85,7 +85,7 @@ class Cluster:
         tables: str = "",
     ) -> None:
         self.directory = directory
-        self.publisher = publisher
+        self.provider_toml = publisher
         self.certificates: dict[str, Path] = {}
         self.omitted_endpoints: dict[str, set[int]] = {}
         self.lb = lb
@@ -122,7 +122,7 @@ class Cluster:
             f'control-socket = "{member_host.socket}"\nverify-servers = "off"\n'
             f"port = {member_host.metrics_port}\n"
             f"zone-sync-interval-upload = 0.05\n{tls}"
-            f"{self.publisher.replace('{member}', member_host.name)}\n"
+            f"{self.provider_toml.replace('{member}', member_host.name)}\n"
             f"{self.tables or (lb if self.endpoints else '')}"
         )
         return path

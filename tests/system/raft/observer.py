@@ -21,7 +21,7 @@ from dnslb.providers.common import marker
 from tests.system.harness import Endpoint
 from tests.system.servers.named import Named
 
-PAUSE_S = 0.03
+POLL_INTERVAL_S = 0.03
 RESPONSE_S_MAX = 10.0
 
 
@@ -63,7 +63,7 @@ class Observer:
             dns.message.make_query(name, "A").to_wire(),
             dns.message.make_query(marker_name(zone), "TXT").to_wire(),
         ]
-        with named.place.inside():
+        with named.netns.inside():
             self._socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self._socket.settimeout(RESPONSE_S_MAX)
         self._socket.connect(named.address)
@@ -83,7 +83,7 @@ class Observer:
         assert not self._violations, "\n".join(self._violations)
         assert self._thread.is_alive(), "the observer fell"
 
-    def kill(self, address: str) -> None:
+    def fail_endpoint(self, address: str) -> None:
         """Make an endpoint refuse connections. Another healthy endpoint must be published."""
         with self._lock:
             state = self.states[address]
@@ -112,7 +112,7 @@ class Observer:
         return all(state.published == state.is_up for state in self.states.values())
 
     def _watch(self) -> None:
-        while not self._stop_event.wait(PAUSE_S):
+        while not self._stop_event.wait(POLL_INTERVAL_S):
             for query in self._queries:
                 # Endpoints do not change between a query and the check of its response.
                 with self._lock:

@@ -105,7 +105,7 @@ def deployment(
     proxy.close()
 
 
-class Chaos:
+class FaultInjector:
     """Injects ``steps`` random faults, and undoes each one afterwards."""
 
     def __init__(self, deployment: ObservedDeployment, seed: int) -> None:
@@ -134,7 +134,7 @@ class Chaos:
         state = observer.states[address]
         if observer.may_fail(address):
             self.history.append(f"{address} dies")
-            observer.kill(address)
+            observer.fail_endpoint(address)
         elif not state.is_up and not state.published:
             self.history.append(f"{address} rises")
             observer.recover(address)
@@ -176,7 +176,7 @@ class Chaos:
         return role in ("", actual_role)
 
 
-def print_stats(deployment: ObservedDeployment, chaos: Chaos) -> None:
+def print_stats(deployment: ObservedDeployment, chaos: FaultInjector) -> None:
     """Print the figures, which pytest -rP shows."""
     stats = deployment.observer.stats
     failovers, recoveries = sorted(stats.failover_s), sorted(stats.recovery_s)
@@ -192,10 +192,10 @@ def print_stats(deployment: ObservedDeployment, chaos: Chaos) -> None:
 
 def test_dns_responses_stay_correct_under_random_failures(deployment: ObservedDeployment) -> None:
     """Finally, a leader is paused with a write in flight, which arrives under another leader."""
-    chaos = Chaos(deployment, 3)
+    chaos = FaultInjector(deployment, 3)
     for _ in range(60):
         chaos.step()
-    conclude(chaos)
+    check_recovery(chaos)
 
 
 @pytest.mark.soak
@@ -205,13 +205,13 @@ def test_dns_responses_stay_correct_under_ten_minutes_of_random_failures(
     """Each run uses another seed, and prints it."""
     seed = time.time_ns()
     print(f"seed {seed}")
-    chaos, deadline = Chaos(deployment, seed), time.monotonic() + LONG_RUN_S
+    chaos, deadline = FaultInjector(deployment, seed), time.monotonic() + LONG_RUN_S
     while time.monotonic() < deadline:
         chaos.step()
-    conclude(chaos)
+    check_recovery(chaos)
 
 
-def conclude(chaos: Chaos) -> None:
+def check_recovery(chaos: FaultInjector) -> None:
     deployment = chaos.deployment
     chaos.finish()
     deployment.assert_converged()
@@ -226,7 +226,7 @@ def check_stale_write(deployment: ObservedDeployment) -> None:
     leader = cluster.leader()
     old_token = observer.token
     deployment.proxy.hold_next()
-    observer.kill("192.0.2.1")
+    observer.fail_endpoint("192.0.2.1")
     assert deployment.proxy.message_held.wait(timeout=WAIT_TIMEOUT_S)
     cluster.send_signal(leader, signal.SIGSTOP)
     deployment.wait(lambda: not observer.states["192.0.2.1"].published)

@@ -94,7 +94,7 @@ def test_membership_change_keeps_the_reloaded_agent_list(
     cluster = make_cluster(endpoints=1)
     cluster.bootstrap()
     cluster.wait(lambda: agents(cluster, "m1") == {"m1", "m2", "m3"})
-    cluster.publisher = 'agents = ["m1", "m3"]'
+    cluster.provider_toml = 'agents = ["m1", "m3"]'
     reload(cluster, "m1")
     cluster.wait(lambda: agents(cluster, "m1") == {"m1", "m3"})
     cluster.raft("m1", "--yes", "remove_server", "m3", "0")
@@ -102,7 +102,7 @@ def test_membership_change_keeps_the_reloaded_agent_list(
     assert cluster.ctl("m1", "pause", "--reason", "test").returncode == 0
     assert agents(cluster, "m1") == {"m1", "m3"}
     # Without `agents` the voters of today count.
-    cluster.publisher = ""
+    cluster.provider_toml = ""
     reload(cluster, "m1")
     cluster.wait(lambda: agents(cluster, "m1") == {"m1", "m2"})
 

@@ -26,7 +26,7 @@ def alerts(status):
 def fail_over_without_the_leader(members, dns_setup, proxy, leader, successor):
     members.wait(lambda: dns_setup.values(WWW) == {IP_A, IP_B})
     assert leader_of(members) == leader
-    proxy.cut()
+    proxy.drop_all()
     members.endpoints[1].down()
     members.wait(lambda: dns_setup.values(WWW) == {IP_A})
     assert leader_of(members) == successor

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.election.raft.network.handshake import MAGIC, Hello, frame, greeting_frame
+from dnslb.election.raft.network.handshake import MAGIC, Hello, encode_frame, greeting_frame
 from dnslbctl.client import Failed
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.system.raft.harness import Cluster
@@ -88,12 +88,14 @@ def exhaust_slots(address: str, rng: random.Random) -> None:
     with contextlib.ExitStack() as stack:
         for i in range(100):
             with contextlib.suppress(OSError):
-                sock = stack.enter_context(socket.create_connection(_split(address), timeout=5))
+                sock = stack.enter_context(
+                    socket.create_connection(_split_address(address), timeout=5)
+                )
                 sock.sendall(MAGIC[: i % (len(MAGIC) + 1)])
         time.sleep(1.0)
 
 
-def _split(address: str) -> tuple[str, int]:
+def _split_address(address: str) -> tuple[str, int]:
     host, _, port = address.rpartition(":")
     return host, int(port)
 
@@ -101,9 +103,9 @@ def _split(address: str) -> tuple[str, int]:
 ATTACKS: dict[str, Attack] = {
     "a huge length": send(MAGIC, b"\xff\xff\xff\xff", flood=bytes(65_536)),
     "no length": send(MAGIC, bytes(4), flood=bytes(65_536)),
-    "a greeting of garbage": send(MAGIC, frame(b"\xc1" * 2000)),
-    "a greeting nested deeply": send(MAGIC, frame(b"\x91" * 2000)),
-    "a stranger that goes on": send(MAGIC, FOREIGN_HELLO, flood=frame(bytes(60_000))),
+    "a greeting of garbage": send(MAGIC, encode_frame(b"\xc1" * 2000)),
+    "a greeting nested deeply": send(MAGIC, encode_frame(b"\x91" * 2000)),
+    "a stranger that goes on": send(MAGIC, FOREIGN_HELLO, flood=encode_frame(bytes(60_000))),
     "half a greeting": send_truncated(MAGIC, FOREIGN_HELLO),
     "a dripping greeting": send_slowly(MAGIC + FOREIGN_HELLO),
     "a dripping request": send_slowly(b"GET /v1/status HTTP/1.1\r\nHost: x\r\nA: " + b"y" * 30),

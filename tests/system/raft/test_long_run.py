@@ -16,8 +16,8 @@ from tests.system.raft.harness import Cluster
 from tests.system.servers.named import StartNamed
 
 RUN_S = 3600.0
-CHANGES_A_SECOND = 4
-SAMPLES = 60
+CHANGES_PER_S = 4
+SAMPLE_COUNT = 60
 ENDPOINTS = 24
 # No cooldown: it would end the changes.
 LB = "up-after = 0\ninterval = 1\ntimeout = 5"
@@ -29,7 +29,7 @@ class Usage(NamedTuple):
 
     memory_bytes: int
     disk_bytes: int
-    descriptors: int
+    fd_count: int
 
 
 def usage_of(cluster: Cluster, name: str) -> Usage:
@@ -59,15 +59,15 @@ def test_resource_use_levels_off_during_an_hour_of_changes(
     down_indexes: list[int] = []
     usages: dict[str, list[Usage]] = {name: [] for name in cluster.member_hosts}
     started_at = time.monotonic()
-    for sample in range(1, SAMPLES + 1):
-        while time.monotonic() < started_at + sample * RUN_S / SAMPLES:
+    for sample in range(1, SAMPLE_COUNT + 1):
+        while time.monotonic() < started_at + sample * RUN_S / SAMPLE_COUNT:
             if len(down_indexes) >= ENDPOINTS // 4:
                 cluster.endpoints[down_indexes.pop(0)].up()
             else:
                 index = rng.choice([i for i in range(ENDPOINTS) if i not in down_indexes])
                 cluster.endpoints[index].down()
                 down_indexes.append(index)
-            time.sleep(1 / CHANGES_A_SECOND)
+            time.sleep(1 / CHANGES_PER_S)
         for name, samples in usages.items():
             samples.append(usage_of(cluster, name))
         print({name: samples[-1] for name, samples in usages.items()})

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.faults.network import MakeNetwork, both_ways
+from tests.system.faults.network import MakeNetwork, routes_between
 from tests.system.provider_setups import ZONE, BindSetup
 from tests.system.raft.certificates import make_pki
 from tests.system.raft.harness import Cluster
@@ -24,21 +24,21 @@ from tests.system.servers.named import StartNamed
 
 WWW = f"www.{ZONE}"
 MEMBERS = ("m1", "m2", "m3")
-DNS, WEB = "dns", "web"
+DNS_HOST, WEB_HOST = "dns", "web"
 # There is no recovery delay, and only a refused connection is a failure.
 LB = "up-after = 0\ninterval = 0.2\ntimeout = 5"
-LEADERLESS = "raft-no-leader"
+NO_LEADER_ALERT = "raft-no-leader"
 Routes = tuple[tuple[str, str], ...]
-_WRITER = re.compile(rf"client \S+ (\S+)#\d+/key \S+: updating zone '{ZONE}/IN'")
+_UPDATE_LOG_PATTERN = re.compile(rf"client \S+ (\S+)#\d+/key \S+: updating zone '{ZONE}/IN'")
 
 
 class MultiHostDeployment:
     """Three members on three hosts; close it."""
 
     def __init__(self, tmp_path: Path, named: StartNamed, network: MakeNetwork) -> None:
-        self.network = network(*MEMBERS, DNS, WEB)
+        self.network = network(*MEMBERS, DNS_HOST, WEB_HOST)
         namespaces = self.network.hosts
-        self.dns_setup = BindSetup(tmp_path, named, place=namespaces[DNS])
+        self.dns_setup = BindSetup(tmp_path, named, place=namespaces[DNS_HOST])
         directory = tmp_path / "members"
         directory.mkdir()
         self.cluster = Cluster(
@@ -47,7 +47,7 @@ class MultiHostDeployment:
             endpoints=3,
             lb=LB,
             namespaces={name: namespaces[name] for name in MEMBERS},
-            web=namespaces[WEB],
+            web=namespaces[WEB_HOST],
         )
         hosts = {name: namespaces[name].host for name in MEMBERS}
         self.cluster.certificates = make_pki(tmp_path / "pki", *MEMBERS, **hosts)
@@ -80,10 +80,10 @@ class MultiHostDeployment:
     def writers(self) -> list[str]:
         """Return the sender of each update that the server accepted, in order."""
         hosts = {netns.address: name for name, netns in self.network.hosts.items()}
-        return [hosts[address] for address in _WRITER.findall(self.dns_setup.named.log)]
+        return [hosts[address] for address in _UPDATE_LOG_PATTERN.findall(self.dns_setup.named.log)]
 
     def fail_endpoint(self, address: str) -> None:
-        self.observer.kill(address)
+        self.observer.fail_endpoint(address)
         self.wait(lambda: not self.observer.states[address].published)
 
     def recover_endpoint(self, address: str) -> None:
@@ -135,7 +135,7 @@ def deployment(
 
 
 def cut_peers(leader: str, peers: list[str]) -> Routes:
-    return both_ways(leader, *peers)
+    return routes_between(leader, *peers)
 
 
 def cut_outbound(leader: str, peers: list[str]) -> Routes:
@@ -147,7 +147,7 @@ def cut_inbound(leader: str, peers: list[str]) -> Routes:
 
 
 def cut_all(leader: str, peers: list[str]) -> Routes:
-    return both_ways(leader, *peers, DNS, WEB)
+    return routes_between(leader, *peers, DNS_HOST, WEB_HOST)
 
 
 @pytest.mark.parametrize(
@@ -166,7 +166,7 @@ def test_a_leader_that_is_cut_off_writes_nothing_any_more(
     """Another member writes instead, and continues after the partition heals."""
     old_leader = deployment.cluster.leader()
     routes = ways(old_leader, deployment.peers_of(old_leader))
-    deployment.network.cut(*routes)
+    deployment.network.partition(*routes)
     successor = deployment.cluster.leader(exclude=old_leader)
     deployment.wait(lambda: deployment.role(old_leader) != "leader")
     deployment.fail_endpoint("192.0.2.1")
@@ -174,7 +174,7 @@ def test_a_leader_that_is_cut_off_writes_nothing_any_more(
     deployment.recover_endpoint("192.0.2.1")
     message = f"{old_leader} (this member) is no longer the leader"
     deployment.wait(lambda: message in deployment.cluster.ctl(old_leader, "events").stdout)
-    deployment.wait(lambda: LEADERLESS in deployment.kinds(old_leader))
+    deployment.wait(lambda: NO_LEADER_ALERT in deployment.kinds(old_leader))
     assert (
         f"error alert firing: {old_leader} cannot find a leader"
         in deployment.cluster[old_leader].log
@@ -192,11 +192,11 @@ def test_nothing_is_written_if_no_member_reaches_a_majority(
 ) -> None:
     """A failed address stays published, because no member knows that it may write."""
     routes = tuple((member, peer) for member in MEMBERS for peer in deployment.peers_of(member))
-    deployment.network.cut(*routes)
+    deployment.network.partition(*routes)
     for name in MEMBERS:
-        deployment.wait(lambda name=name: LEADERLESS in deployment.kinds(name))
+        deployment.wait(lambda name=name: NO_LEADER_ALERT in deployment.kinds(name))
     version = deployment.dns_setup.version()
-    deployment.observer.kill("192.0.2.1")
+    deployment.observer.fail_endpoint("192.0.2.1")
     for name in MEMBERS:
         deployment.wait(lambda name=name: dead(deployment, name, "192.0.2.1"))  # type: ignore[misc]
     assert deployment.dns_setup.version() == version
@@ -221,8 +221,8 @@ def test_single_broken_link_does_not_stop_failovers(deployment: MultiHostDeploym
     It must not keep deposing leaders, or the leadership would move with each election.
     """
     leader = deployment.cluster.leader()
-    routes = both_ways(leader, deployment.peers_of(leader)[0])
-    deployment.network.cut(*routes)
+    routes = routes_between(leader, deployment.peers_of(leader)[0])
+    deployment.network.partition(*routes)
     for _ in range(5):
         deployment.fail_endpoint("192.0.2.1")
         deployment.recover_endpoint("192.0.2.1")
@@ -241,9 +241,9 @@ def test_leader_that_cannot_reach_the_server_hands_over(
 ) -> None:
     """If only responses are lost, it does not know whether its update was applied."""
     leader = deployment.cluster.leader()
-    routes = both_ways(leader, DNS) if direction == "both" else ((DNS, leader),)
-    deployment.network.cut(*routes)
-    deployment.observer.kill("192.0.2.1")
+    routes = routes_between(leader, DNS_HOST) if direction == "both" else ((DNS_HOST, leader),)
+    deployment.network.partition(*routes)
+    deployment.observer.fail_endpoint("192.0.2.1")
     deployment.wait(lambda: "provider-unreachable" in deployment.kinds(leader))
     deployment.wait(lambda: deployment.role(leader) == "follower")
     deployment.wait(lambda: not deployment.observer.states["192.0.2.1"].published)
@@ -266,7 +266,7 @@ def test_dns_responses_stay_correct_under_random_partitions(
     seed = time.time_ns()
     print(f"seed {seed}")
     rng, deadline = random.Random(seed), time.monotonic() + 90
-    all_routes = [(a, b) for a in (*MEMBERS, DNS) for b in (*MEMBERS, DNS) if a != b]
+    all_routes = [(a, b) for a in (*MEMBERS, DNS_HOST) for b in (*MEMBERS, DNS_HOST) if a != b]
     heal_times: dict[tuple[str, str], float] = {}
     fault_count = 0
     while time.monotonic() < deadline:
@@ -276,7 +276,7 @@ def test_dns_responses_stay_correct_under_random_partitions(
                 deployment.network.heal(route)
                 del heal_times[route]
         if len(heal_times) < 3 and (route := rng.choice(all_routes)) not in heal_times:
-            deployment.network.cut(route)
+            deployment.network.partition(route)
             heal_times[route] = time.monotonic() + rng.choice((0.05, 0.3, 2.0))
             fault_count += 1
         fault_count += toggle_endpoint(deployment, rng)
@@ -295,7 +295,7 @@ def toggle_endpoint(deployment: MultiHostDeployment, rng: random.Random) -> bool
     address = rng.choice(sorted(deployment.observer.states))
     state = deployment.observer.states[address]
     if deployment.observer.may_fail(address):
-        deployment.observer.kill(address)
+        deployment.observer.fail_endpoint(address)
         return True
     if not state.is_up and not state.published:
         deployment.observer.recover(address)

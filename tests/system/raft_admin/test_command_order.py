@@ -24,13 +24,13 @@ MakeCluster = Callable[..., Cluster]
 WWW, SPARE = "www.example.org", "spare.example.org"
 ADDRESSES = [f"192.0.2.{i}" for i in range(1, 4)]
 SUBJECTS = [*ADDRESSES, WWW]
-BARRIER = "192.0.2.9"
+BARRIER_IP = "192.0.2.9"
 TABLES = f"""[lb]
 "{WWW}" = {[f"none://{ip}:80" for ip in (*ADDRESSES, "192.0.2.8")]}
-"{SPARE}" = ["none://{BARRIER}:80"]
+"{SPARE}" = ["none://{BARRIER_IP}:80"]
 """
 FAULTS = ("stall follower", "transfer", "kill leader", "stall leader", "kill follower")
-SCHEDULE = (*FAULTS, *3 * ("stall follower", "transfer"), "none")
+FAULT_SCHEDULE = (*FAULTS, *3 * ("stall follower", "transfer"), "none")
 """The fault of each round, repeated. Those that need an election or a restart are slow."""
 
 
@@ -62,7 +62,7 @@ def send(client: Client, rng: random.Random, subject: str, reason: str) -> Call:
     return Call(subject, value, began_at, time.monotonic(), outcome, note)
 
 
-def operate(cluster: Cluster, subject: str, victim: str, seed: str) -> list[Call]:
+def send_commands(cluster: Cluster, subject: str, victim: str, seed: str) -> list[Call]:
     """Send commands with little patience, and then one to a healthy member until it responds."""
     rng, names = random.Random(seed), sorted(cluster.member_hosts)
     clients = [
@@ -111,7 +111,7 @@ def settle(cluster: Cluster, barrier_reason: str) -> dict[str, str]:
     # A clear checks its endpoint first, so it does not overtake earlier commands.
     with ThreadPoolExecutor(len(cluster.member_hosts)) as pool:
         clears = (
-            partial(is_accepted, name, kind="clear", subjects=[BARRIER])
+            partial(is_accepted, name, kind="clear", subjects=[BARRIER_IP])
             for name in cluster.member_hosts
         )
         [*pool.map(cluster.wait, clears)]
@@ -141,7 +141,7 @@ def test_some_order_of_the_commands_explains_the_final_state(
     rng, outcomes = random.Random(rounds), Counter[str]()
     state: dict[str, str] = {}
     for round_no in range(rounds):
-        fault_kind, leader = SCHEDULE[round_no % len(SCHEDULE)], cluster.leader()
+        fault_kind, leader = FAULT_SCHEDULE[round_no % len(FAULT_SCHEDULE)], cluster.leader()
         followers = sorted(cluster.member_hosts.keys() - {leader})
         victim = rng.choice(followers) if fault_kind.endswith("follower") else leader
         # Some subjects have two clients, whose commands overlap.
@@ -151,7 +151,7 @@ def test_some_order_of_the_commands_explains_the_final_state(
         ]
         with ThreadPoolExecutor(len(subjects)) as pool:
             clients = [
-                pool.submit(operate, cluster, subject, victim, f"round {round_no} client {i}")
+                pool.submit(send_commands, cluster, subject, victim, f"round {round_no} client {i}")
                 for i, subject in enumerate(subjects)
             ]
             with fault(cluster, fault_kind, victim, rng):

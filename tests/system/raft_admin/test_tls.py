@@ -21,7 +21,7 @@ from dnslb.election.raft.network.handshake import (
 from dnslb.net.clock import wall_s
 from dnslbctl.client import Failed
 from tests.patience import WAIT_TIMEOUT_S
-from tests.system.faults.idle_raft_clients import CONNECTIONS, idle_clients
+from tests.system.faults.idle_raft_clients import CONNECTION_COUNT, idle_clients
 from tests.system.raft.certificates import make_pki, pki
 from tests.system.raft.harness import Cluster
 
@@ -29,7 +29,7 @@ MakeCluster = Callable[..., Cluster]
 DAY_S = 86_400.0
 
 
-def greet(address: str, cert_path: Path, hello: Hello) -> HandshakeRefusal | Hello:
+def send_hello(address: str, cert_path: Path, hello: Hello) -> HandshakeRefusal | Hello:
     """Return a member's reply to a peer with this certificate and this handshake."""
     context = ssl.create_default_context(cafile=str(cert_path.parent / "ca.crt"))
     context.load_cert_chain(f"{cert_path}.crt", f"{cert_path}.key")
@@ -88,7 +88,7 @@ def check_idle_flood(cluster: Cluster, cert_path: Path) -> None:
     follower = next(name for name in cluster.member_hosts if name != leader)
     ports = [int(cluster[name].address.rpartition(":")[2]) for name in (leader, follower)]
     with idle_clients(cert_path, *ports) as groups:
-        cluster.wait(lambda: sum(group.opened_count for group in groups) > CONNECTIONS)
+        cluster.wait(lambda: sum(group.opened_count for group in groups) > CONNECTION_COUNT)
         cluster.wait(lambda: accepts_command(cluster))
         cluster.stop(follower, signal.SIGKILL)
         cluster.start(follower)
@@ -118,7 +118,7 @@ def match_index(cluster: Cluster, name: str) -> int | None:
 def another_members_certificate(cluster: Cluster, valid_certs: dict[str, Path]) -> None:
     """A certificate from the right CA is detected by its owner at startup, and by its peers."""
     false_hello = Hello("m3", "m1", "", "ab", 1)
-    response = greet(cluster["m1"].address, valid_certs["m2"], false_hello)
+    response = send_hello(cluster["m1"].address, valid_certs["m2"], false_hello)
     assert isinstance(response, HandshakeRefusal)
     assert "m2" in response.sentence
     assert "m3" in response.sentence

@@ -145,25 +145,25 @@ class Etcd:
 
     # --------------------------------------------------------------------------------------- v3
 
-    def v3(self, path: str, **body: object) -> dict[str, Any]:
+    def call_v3(self, path: str, **body: object) -> dict[str, Any]:
         response = self._http.post(f"/v3/{path}", json=body, headers=self.authorization)
         assert response.status_code == 200, response.text
         payload: dict[str, Any] = response.json()
         return payload
 
-    def put3(self, key: str, value: str) -> int:
-        response = self.v3("kv/put", key=_b64(key), value=_b64(value))
+    def put_v3(self, key: str, value: str) -> int:
+        response = self.call_v3("kv/put", key=_b64(key), value=_b64(value))
         return int(response["header"]["revision"])
 
-    def get3(self, key: str) -> str | None:
-        kvs = self.v3("kv/range", key=_b64(key)).get("kvs", [])
+    def get_v3(self, key: str) -> str | None:
+        kvs = self.call_v3("kv/range", key=_b64(key)).get("kvs", [])
         return b64decode(kvs[0].get("value", "")).decode() if kvs else None
 
-    def delete3(self, key: str) -> None:
-        self.v3("kv/deleterange", key=_b64(key))
+    def delete_v3(self, key: str) -> None:
+        self.call_v3("kv/deleterange", key=_b64(key))
 
     def compact(self, revision: int) -> None:
-        self.v3("kv/compaction", revision=str(revision), physical=True)
+        self.call_v3("kv/compaction", revision=str(revision), physical=True)
 
 
 class Store:
@@ -174,13 +174,13 @@ class Store:
         self.api = api
 
     def put(self, key: str, value: str) -> None:
-        (self.server.put if self.api == "v2" else self.server.put3)(key, value)
+        (self.server.put if self.api == "v2" else self.server.put_v3)(key, value)
 
     def get(self, key: str) -> str | None:
-        return (self.server.get if self.api == "v2" else self.server.get3)(key)
+        return (self.server.get if self.api == "v2" else self.server.get_v3)(key)
 
     def delete(self, key: str) -> None:
-        (self.server.delete if self.api == "v2" else self.server.delete3)(key)
+        (self.server.delete if self.api == "v2" else self.server.delete_v3)(key)
 
     def report(self, agent: str, health: Mapping[str, bool | None], *, age_s: float = 0.0) -> None:
         """Write what Go's healthd writes for an agent's POST; see `report_json`."""

@@ -21,32 +21,32 @@ def _field(kind: int, size: int, data: bytes = b"") -> bytes:
     return (bytes([kind << 5 | size]) if kind <= _MAP else bytes([size, kind - 7])) + data
 
 
-def _string(text: str) -> bytes:
+def _encode_string(text: str) -> bytes:
     return _field(_STRING, len(text), text.encode())
 
 
-def _number(kind: int, value: int) -> bytes:
+def _encode_number(kind: int, value: int) -> bytes:
     return _field(kind, 1, bytes([value]))
 
 
-def _map(**fields: bytes) -> bytes:
+def _encode_map(**fields: bytes) -> bytes:
     return _field(
-        _MAP, len(fields), b"".join(_string(key) + value for key, value in fields.items())
+        _MAP, len(fields), b"".join(_encode_string(key) + value for key, value in fields.items())
     )
 
 
 def _entry(location: Location) -> bytes:
-    return _map(
-        continent=_map(code=_string(location.continent)),
-        location=_map(
+    return _encode_map(
+        continent=_encode_map(code=_encode_string(location.continent)),
+        location=_encode_map(
             latitude=_field(_DOUBLE, 8, struct.pack(">d", location.latitude)),
             longitude=_field(_DOUBLE, 8, struct.pack(">d", location.longitude)),
-            accuracy_radius=_number(_UINT16, 1),
+            accuracy_radius=_encode_number(_UINT16, 1),
         ),
     )
 
 
-def database(locations: dict[str, Location]) -> bytes:
+def build_database(locations: dict[str, Location]) -> bytes:
     """Return a database that locates these disjoint IPv4 networks, and lists no other address."""
     # Networks and the tree's nodes are identified by their leading bits.
     offsets, data = {}, b""
@@ -62,15 +62,15 @@ def database(locations: dict[str, Location]) -> bytes:
     tree = b"".join(
         records.get(bits + bit, nodes).to_bytes(3, "big") for bits in prefixes for bit in "01"
     )
-    metadata = _map(
-        node_count=_number(_UINT32, nodes),
-        record_size=_number(_UINT16, 24),
-        ip_version=_number(_UINT16, 4),
-        database_type=_string("tests"),
+    metadata = _encode_map(
+        node_count=_encode_number(_UINT32, nodes),
+        record_size=_encode_number(_UINT16, 24),
+        ip_version=_encode_number(_UINT16, 4),
+        database_type=_encode_string("tests"),
         languages=_field(_ARRAY, 0),
-        binary_format_major_version=_number(_UINT16, 2),
-        binary_format_minor_version=_number(_UINT16, 0),
-        build_epoch=_number(_UINT64, 1),
-        description=_map(),
+        binary_format_major_version=_encode_number(_UINT16, 2),
+        binary_format_minor_version=_encode_number(_UINT16, 0),
+        build_epoch=_encode_number(_UINT64, 1),
+        description=_encode_map(),
     )
     return tree + _SEPARATOR + data + b"\xab\xcd\xefMaxMind.com" + metadata

@@ -19,7 +19,7 @@ from tests.system.servers.named import ADMIN_KEY, KEY, ZONE_HEAD, Named
 class Knot:
     """Signs and serves ``zone``, and accepts updates with the same keys as `Named`."""
 
-    place = HOST_NETNS
+    netns = HOST_NETNS
     change, records, transfer = Named.change, Named.records, Named.transfer
 
     def __init__(self, directory: Path, zone: str, records: str) -> None:

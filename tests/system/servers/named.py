@@ -28,7 +28,7 @@ from tests.programs import require_program
 from tests.system.faults.network import HOST_NETNS, NetNamespace
 from tests.system.ports import HOST, free_port
 
-PROFILE = Path("/etc/apparmor.d/usr.sbin.named")
+APPARMOR_PROFILE = Path("/etc/apparmor.d/usr.sbin.named")
 ZONE_HEAD = "$TTL 60\n@ SOA ns1 hostmaster 1 3600 900 604800 60\n@ NS ns1\nns1 A 127.0.0.1\n"
 # The key under test has the documented permissions; the other one represents other writers.
 KEY = TsigKey("dnslb-key", "hmac-sha256", b"a secret of thirty-two characters")
@@ -68,7 +68,7 @@ class Named:
     ) -> None:
         self.directory = directory
         self.port, self._control_port = free_port(), free_port()
-        self.place = place
+        self.netns = place
         self.address = (place.address, self.port)
         directory.mkdir(parents=True, exist_ok=True)
         self._log = directory / "log"
@@ -107,13 +107,13 @@ class Named:
 
     def start(self) -> None:
         program = require_program("named")
-        if PROFILE.exists():
+        if APPARMOR_PROFILE.exists():
             # The profile of the packaged program keeps it out of our directory.
             program = str(shutil.copy(program, self.directory / "named"))
         with self._log.open("wb") as log:
             self._process = subprocess.Popen(
                 [
-                    *self.place.command,
+                    *self.netns.command,
                     program,
                     "-g",
                     "-n",
@@ -145,7 +145,7 @@ class Named:
         program = require_program("rndc")
         key = str(self.directory / "rndc.key")
         return [
-            *self.place.command,
+            *self.netns.command,
             program,
             "-s",
             HOST,
@@ -169,9 +169,9 @@ class Named:
         """Change the zone externally, with an update that ``edit`` fills in."""
         update = dns.update.UpdateMessage(zone, keyring=dns_key(ADMIN_KEY))
         edit(update)
-        with self.place.inside():
+        with self.netns.inside():
             response = dns.query.tcp(
-                update, self.place.address, port=self.port, timeout=WAIT_TIMEOUT_S
+                update, self.netns.address, port=self.port, timeout=WAIT_TIMEOUT_S
             )
         assert response.rcode() == dns.rcode.NOERROR, dns.rcode.to_text(response.rcode())
 
@@ -179,9 +179,9 @@ class Named:
         """Return the whole zone by transfer."""
         zone_data = dns.zone.Zone(zone, relativize=False)
         query, _ = dns.xfr.make_query(zone_data, keyring=dns_key(ADMIN_KEY))
-        with self.place.inside():
+        with self.netns.inside():
             dns.query.inbound_xfr(
-                self.place.address, zone_data, query, port=self.port, timeout=WAIT_TIMEOUT_S
+                self.netns.address, zone_data, query, port=self.port, timeout=WAIT_TIMEOUT_S
             )
         return zone_data
 

@@ -227,7 +227,7 @@ class Server:
 
 
 @contextlib.contextmanager
-def running(name: str) -> Iterator[Server]:
+def running_server(name: str) -> Iterator[Server]:
     """Start one of the servers in `COMMANDS`. It may not be listening yet."""
     if os.geteuid() != 0:
         pytest.skip("the servers cannot switch to their own users: run as root")

@@ -20,7 +20,7 @@ import pytest
 from tests.patience import WAIT_TIMEOUT_S
 from tests.system.daemons import EXIT_S_MAX, ROOT
 
-COMMITS = {
+RELEASE_COMMITS = {
     "0.1.0": "38db680afdb754b9d439c61960b9e21bbed5b949",
     "0.2.0": "609826d633105a214cafe0bb8d732d3fcb61cd97",
     "0.3.0": "a519aa5a867145ecf2eeaba191f822d77529a1b4",
@@ -29,7 +29,7 @@ COMMITS = {
     "0.4.0": "93597721ead6d3ef96e612077fdf81fce0a64a6c",
 }
 """The commit of each earlier release, oldest first."""
-PREVIOUS_RELEASE = list(COMMITS)[-1]
+PREVIOUS_RELEASE = list(RELEASE_COMMITS)[-1]
 
 # Applies the same allowances for a busy machine as `daemons.relax_leader_timeout` and `daemons.become`.
 _DAEMON = f"""
@@ -88,7 +88,15 @@ def extract(name: str, parent: Path) -> Release:
     """Extract a release below ``parent``, once; skip the test if the history does not have it."""
     directory = parent / f"release-{name}"
     if not directory.exists():
-        git = ["git", "-c", "safe.directory=*", "archive", COMMITS[name], "dnslb", "dnslbctl"]
+        git = [
+            "git",
+            "-c",
+            "safe.directory=*",
+            "archive",
+            RELEASE_COMMITS[name],
+            "dnslb",
+            "dnslbctl",
+        ]
         result = subprocess.run(git, cwd=ROOT, capture_output=True, check=False)
         if result.returncode:
             pytest.skip(

@@ -19,7 +19,7 @@ from tests.system.kubernetes.harness import Fleet
 from tests.system.provider_setups import BindSetup
 from tests.system.raft.harness import Cluster
 from tests.system.servers.named import StartNamed
-from tests.system.upgrades.releases import COMMITS, PREVIOUS_RELEASE, Release, extract
+from tests.system.upgrades.releases import PREVIOUS_RELEASE, RELEASE_COMMITS, Release, extract
 
 WWW = "www.example.org"
 USAGE_ERROR = 2
@@ -57,7 +57,7 @@ def stable_fields(overrides: Any) -> set[tuple[object, ...]]:
     }
 
 
-def octets(*last_octets: int) -> set[str]:
+def ips_from_octets(*last_octets: int) -> set[str]:
     return {f"192.0.2.{octet}" for octet in last_octets}
 
 
@@ -65,7 +65,7 @@ def octets(*last_octets: int) -> set[str]:
     "release",
     [
         pytest.param(name, marks=() if name == PREVIOUS_RELEASE else pytest.mark.long)
-        for name in COMMITS
+        for name in RELEASE_COMMITS
     ],
     indirect=True,
 )
@@ -80,14 +80,14 @@ def test_single_instance_keeps_its_state_through_upgrade_and_rollback(
         assert instance.stop() == 0
         instance.start(release=version)
         instance.wait(lambda: stable_fields(instance.json("overrides")) == overrides)
-        instance.wait_answer(*zone)
+        instance.wait_octets(*zone)
 
     instance.start(release=release)
-    instance.wait_answer(*"123456")
+    instance.wait_octets(*"123456")
     command(old_ctl, "drain", "192.0.2.1", "--reason", "kernel", "--for", "2h")
     command(old_ctl, "force-up", "192.0.2.6", "--reason", "broken check", "--for", "1h")
     instance.endpoints[5].down()
-    instance.wait_answer(*"23456")
+    instance.wait_octets(*"23456")
     command(old_ctl, "pause", WWW, "--reason", "dns work")
 
     restart(None)
@@ -96,9 +96,9 @@ def test_single_instance_keeps_its_state_through_upgrade_and_rollback(
     command(old_ctl, "resume", WWW)
     # The records are still ours, so neither change needs an approval.
     instance.endpoints[1].down()
-    instance.wait_answer(*"3456")
+    instance.wait_octets(*"3456")
     command(instance.ctl, "drain", "192.0.2.3", "--reason", "disk")
-    instance.wait_answer(*"456")
+    instance.wait_octets(*"456")
 
     if release.name == "0.1.0":
         # It cannot read newer state, and must exit without changing anything.
@@ -113,11 +113,11 @@ def test_single_instance_keeps_its_state_through_upgrade_and_rollback(
     restart(release)
     instance.endpoints[1].up()
     command(instance.ctl, "clear", "192.0.2.3")
-    instance.wait_answer(*"23456")
+    instance.wait_octets(*"23456")
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("release", COMMITS, indirect=True)
+@pytest.mark.parametrize("release", RELEASE_COMMITS, indirect=True)
 def test_cluster_keeps_its_state_through_rolling_upgrade_and_rollback(
     make_cluster: Callable[..., Cluster], named: StartNamed, tmp_path: Path, release: Release
 ) -> None:
@@ -126,7 +126,7 @@ def test_cluster_keeps_its_state_through_rolling_upgrade_and_rollback(
     ctl_at = partial(ctl_of, cluster)
 
     def wait_dns(*last_octets: int) -> None:
-        cluster.wait(lambda: dns_setup.values(WWW) == octets(*last_octets))
+        cluster.wait(lambda: dns_setup.values(WWW) == ips_from_octets(*last_octets))
 
     def make_leader(name: str) -> None:
         command(ctl_at("m2"), "raft", "leadership_transfer_to_server", name, cluster[name].address)
@@ -189,7 +189,7 @@ def test_cluster_keeps_its_state_through_rolling_upgrade_and_rollback(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("release", COMMITS, indirect=True)
+@pytest.mark.parametrize("release", RELEASE_COMMITS, indirect=True)
 def test_lease_replicas_keep_their_state_through_rolling_upgrade_and_rollback(
     make_fleet: Callable[..., Fleet], named: StartNamed, tmp_path: Path, release: Release
 ) -> None:
@@ -203,7 +203,7 @@ def test_lease_replicas_keep_their_state_through_rolling_upgrade_and_rollback(
         return stable_fields(json.loads(on_holder("--json", "overrides").stdout))
 
     def wait_dns(*last_octets: int) -> None:
-        fleet.wait(lambda: dns_setup.values(WWW) == octets(*last_octets))
+        fleet.wait(lambda: dns_setup.values(WWW) == ips_from_octets(*last_octets))
 
     def fail_over(*last_octets: int) -> None:
         """Check that the holder withdraws a failed endpoint, and publishes it again."""
@@ -286,17 +286,17 @@ def test_single_instance_rollback_leaves_discovered_names_unchanged(
 
     table = declare(instance.directory, instance.endpoints[:2], WEB)
     start(table, None)
-    instance.wait(lambda: records() == octets(1, 2))
-    instance.wait_answer(*"123456")
+    instance.wait(lambda: records() == ips_from_octets(1, 2))
+    instance.wait_octets(*"123456")
     assert instance.stop() == 0
     instance.endpoints[0].down()
     start("", release)
-    instance.wait_answer(*"23456")
-    assert (instance.json("status")["released"], records()) == ([WEB], octets(1, 2))
+    instance.wait_octets(*"23456")
+    assert (instance.json("status")["released"], records()) == ([WEB], ips_from_octets(1, 2))
     assert instance.stop() == 0
     # The records are still ours, so the failover needs no approval.
     start(table, None)
-    instance.wait(lambda: records() == octets(2))
+    instance.wait(lambda: records() == ips_from_octets(2))
 
 
 @pytest.mark.long
@@ -310,7 +310,7 @@ def test_older_member_and_cluster_rollback_leave_discovered_names_unchanged(
 
     def restart(name: str, version: Release | None) -> None:
         assert cluster.stop(name) == 0
-        cluster[name].release, cluster.publisher = (
+        cluster[name].release, cluster.provider_toml = (
             version,
             dns_setup.toml + ("" if version else table),
         )
@@ -327,24 +327,24 @@ def test_older_member_and_cluster_rollback_leave_discovered_names_unchanged(
             lambda: (dns_setup.values(WWW), dns_setup.values(WEB)) == (configured, discovered)
         )
 
-    cluster.publisher = dns_setup.toml + table
+    cluster.provider_toml = dns_setup.toml + table
     cluster.bootstrap()
-    wait_dns(octets(1, 2, 3), octets(1, 2, 3))
+    wait_dns(ips_from_octets(1, 2, 3), ips_from_octets(1, 2, 3))
 
     # An old follower, which then leads.
     restart("m3", release)
     cluster.endpoints[0].down()
-    wait_dns(octets(2, 3), octets(2, 3))
+    wait_dns(ips_from_octets(2, 3), ips_from_octets(2, 3))
     make_leader("m3")
     cluster.endpoints[0].up()
-    wait_dns(octets(1, 2, 3), octets(2, 3))
+    wait_dns(ips_from_octets(1, 2, 3), ips_from_octets(2, 3))
     make_leader("m1")
-    wait_dns(octets(1, 2, 3), octets(1, 2, 3))
+    wait_dns(ips_from_octets(1, 2, 3), ips_from_octets(1, 2, 3))
 
     for name in ("m1", "m2"):
         restart(name, release)
     cluster.endpoints[1].down()
-    wait_dns(octets(1, 3), octets(1, 2, 3))
+    wait_dns(ips_from_octets(1, 3), ips_from_octets(1, 2, 3))
     assert cluster.status(cluster.leader())["released"] == [WEB]
 
 
@@ -357,14 +357,17 @@ def test_older_lease_holder_leaves_discovered_names_unchanged(
     fleet = make_fleet(publisher=dns_setup.toml, endpoints=3)
     fleet.extra_toml = table = declare(tmp_path, fleet.endpoints, WEB)
     fleet.start("r1")
-    fleet.wait(lambda: dns_setup.values(WWW) == dns_setup.values(WEB) == octets(1, 2, 3))
+    fleet.wait(lambda: dns_setup.values(WWW) == dns_setup.values(WEB) == ips_from_octets(1, 2, 3))
     fleet.extra_toml, fleet["r2"].release = "", release
     fleet.start("r2")
     assert fleet.stop("r1") == 0
     fleet.endpoints[0].down()
-    fleet.wait(lambda: dns_setup.values(WWW) == octets(2, 3))
-    assert (fleet.status("r2")["released"], dns_setup.values(WEB)) == ([WEB], octets(1, 2, 3))
+    fleet.wait(lambda: dns_setup.values(WWW) == ips_from_octets(2, 3))
+    assert (fleet.status("r2")["released"], dns_setup.values(WEB)) == (
+        [WEB],
+        ips_from_octets(1, 2, 3),
+    )
     fleet.extra_toml = table
     fleet.start("r1")
     assert fleet.stop("r2") == 0
-    fleet.wait(lambda: dns_setup.values(WEB) == octets(2, 3))
+    fleet.wait(lambda: dns_setup.values(WEB) == ips_from_octets(2, 3))

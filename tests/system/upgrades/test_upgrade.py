@@ -56,6 +56,6 @@ def test_overrides_and_records_survive_an_upgrade(instance: DaemonHarness, relea
         assert instance.ctl("resume", "www.example.org").returncode == 0
     # The records are ours: neither change waits for an approval.
     assert instance.ctl("undrain", "192.0.2.1").returncode == 0
-    instance.wait_answer("1", "2")
+    instance.wait_octets("1", "2")
     instance.endpoints[0].down()
-    instance.wait_answer("1")
+    instance.wait_octets("1")

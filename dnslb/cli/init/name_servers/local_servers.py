@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from dnslb.cli.init.name_servers.local_zone_model import NO_CHROOT, ConfigPermissionError, LocalZone
-from dnslb.cli.init.name_servers.named_conf import named_zones
+from dnslb.cli.init.name_servers.named_conf import bind_zones
 from dnslb.cli.init.name_servers.nsd_knot_conf import KNOT_CONF, NSD_CONF, knot_zones, nsd_zones
 from dnslb.cli.init.name_servers.powerdns_conf import (
     CONFIG_DIRECTORIES,
@@ -31,7 +31,7 @@ class NameServerProgram(NamedTuple):
     flags: tuple[str, ...]
     """The command-line flags that select another configuration."""
     read_zones: Callable[[Path], Iterator[LocalZone]]
-    letters_with_value: str = ""
+    short_options_with_value: str = ""
     """The letters of its short options that take a value."""
 
 
@@ -47,13 +47,13 @@ def _pdns_zones(path: Path) -> Iterator[LocalZone]:
     yield from read_powerdns(path).files
 
 
-PROGRAMS = (
+SERVER_PROGRAMS = (
     NameServerProgram(
         "named",
         "named",
         ("/etc/bind/named.conf", "/etc/named.conf"),
         ("-c",),
-        named_zones,
+        bind_zones,
         "AcdDELMmnNpStTUuxX",
     ),
     NameServerProgram("nsd", "NSD", (NSD_CONF,), ("-c",), nsd_zones, "acfiIlNnPpstuV"),
@@ -98,7 +98,7 @@ def discover_local_servers(proc: Path = Path("/proc"), root: Path = Path("/")) -
     servers.is_serving = bool(running_installs)
     if not running_installs:
         installs = []
-        for program in PROGRAMS:
+        for program in SERVER_PROGRAMS:
             paths = (root / path.removeprefix("/") for path in program.config_paths)
             installs += [_Installation(program, p) for p in paths if os.path.exists(p)][:1]
         servers = _read_installations(installs)
@@ -109,7 +109,7 @@ def _read_installations(installations: list[_Installation]) -> LocalNameServers:
     servers = LocalNameServers()
     for program, path, chroot in dict.fromkeys(installations):
         try:
-            zones = program.read_zones(path) if chroot == NO_CHROOT else named_zones(path, chroot)
+            zones = program.read_zones(path) if chroot == NO_CHROOT else bind_zones(path, chroot)
             # Use either all zones of a file or none. Zones that were parsed before an error may
             # lack their TSIG keys.
             servers.zones += list(zones)
@@ -131,7 +131,7 @@ def _running_installations(proc: Path) -> Iterator[_Installation]:
             argv = os.fsdecode((entry / "cmdline").read_bytes()).split("\0")
         except OSError:
             continue  # the process has exited
-        program = next((item for item in PROGRAMS if Path(argv[0]).name == item.name), None)
+        program = next((item for item in SERVER_PROGRAMS if Path(argv[0]).name == item.name), None)
         if program is None or _network_namespace(entry) not in (None, own_namespace):
             continue
         if (installation := _installation(program, argv[1:], entry)) is not None:
@@ -150,7 +150,7 @@ def _installation(
     program: NameServerProgram, arguments: list[str], process: Path
 ) -> _Installation | None:
     """Find the configuration of a running server from its arguments."""
-    options = dict(_options(arguments, program.letters_with_value))
+    options = dict(_options(arguments, program.short_options_with_value))
     # Apply the chroot (-t) only for named. NSD has -t too, but the paths in its configuration
     # already include the chroot.
     chroot = Path(options.get("-t") or "/") if program.name == "named" else NO_CHROOT

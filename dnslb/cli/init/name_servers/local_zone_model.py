@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from ipaddress import ip_address
 from pathlib import Path
 
-from dnslb.config.syntax.errors import cannot_read
+from dnslb.config.syntax.errors import read_error_text
 from dnslb.errors import DnslbError
 from dnslb.model.names import is_ip_address
 from dnslb.net.system.file_io_timeouts import decode_text, read_file
@@ -60,7 +60,7 @@ def read_text(path: Path) -> str:
     except PermissionError as error:
         raise ConfigPermissionError(f"permission denied for {path}") from error
     except OSError as error:
-        raise DnslbError(cannot_read(path, error.strerror)) from error
+        raise DnslbError(read_error_text(path, error.strerror)) from error
     if len(data) > BYTES_MAX:
         raise DnslbError(f"{path} is larger than {BYTES_MAX} bytes")
     try:

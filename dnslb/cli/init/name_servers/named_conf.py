@@ -28,8 +28,8 @@ BLOCK_DEPTH_MAX = 50
 SESSION_KEY = Path("/run/named/session.key")
 SESSION_KEY_NAME = "local-ddns"
 _PRIMARY_TYPES, _SECONDARY_TYPES = ("primary", "master"), ("secondary", "slave")
-_INCLUDES_LOOPBACK = ("any", "localhost", "127.0.0.1", "0.0.0.0/0", "127.0.0.0/8")
-_END_WITH_BLOCK = ("acl", "key", "options", "view", "zone")
+_LOOPBACK_MATCHES = ("any", "localhost", "127.0.0.1", "0.0.0.0/0", "127.0.0.0/8")
+_BLOCK_KEYWORDS = ("acl", "key", "options", "view", "zone")
 _TOKEN = re.compile(
     r'\s+|/\*.*?\*/|//[^\n]*|\#[^\n]*|"((?:[^"\\]|\\.)*+)"|([{};])|((?!/\*)(?:(?!//)[^\s{};"#])+)',
     re.DOTALL,
@@ -88,7 +88,7 @@ def _tokens(text: str, path: Path) -> Iterator[_NamedConfToken]:
 def _ends_with_block(words: list[str], parents: tuple[Statement, ...]) -> bool:
     """Return whether only a semicolon may follow the block of the statement ``words``."""
     is_top_level = all(parent.words[:1] == ("view",) for parent in parents)
-    return is_top_level and bool(words) and words[0] in _END_WITH_BLOCK
+    return is_top_level and bool(words) and words[0] in _BLOCK_KEYWORDS
 
 
 class _Parser:
@@ -131,7 +131,7 @@ class _Parser:
                 if line:
                     safe_words = words[:1] if words[:1] == ["secret"] else words
                     statement = Statement(tuple(safe_words), tuple(block or ()), path, line)
-                    statements += self._expanded(statement, parents)
+                    statements += self._expand(statement, parents)
                 words, block, line = [], None, 0
             elif (mark == "}" and line) or (block is not None and _ends_with_block(words, parents)):
                 break
@@ -153,7 +153,7 @@ class _Parser:
             raise DnslbError(f"{opener.location}: '{{' is never closed")
         return statements
 
-    def _expanded(self, statement: Statement, parents: tuple[Statement, ...]) -> list[Statement]:
+    def _expand(self, statement: Statement, parents: tuple[Statement, ...]) -> list[Statement]:
         """Return the statement itself or, for an include, the statements of the included files."""
         match statement.words:
             case ("include", pattern):
@@ -166,7 +166,7 @@ class _Parser:
         return [statement]
 
 
-def named_zones(path: Path, chroot: Path = NO_CHROOT) -> Iterator[LocalZone]:
+def bind_zones(path: Path, chroot: Path = NO_CHROOT) -> Iterator[LocalZone]:
     """Yield the zones in a BIND configuration file. Raises `DnslbError` if it is unreadable or
     invalid.
 
@@ -282,5 +282,5 @@ def _query_address(options: Statement) -> tuple[str, int]:
         words = [*(word.lower() for word in one.words), ""]
         port = to_port(words[words.index("port") + 1], one.location) if "port" in words else default
         hosts = [element.words[0] for element in one.block if element.words]
-        listeners += [("127.0.0.1" if host in _INCLUDES_LOOPBACK else host, port) for host in hosts]
+        listeners += [("127.0.0.1" if host in _LOOPBACK_MATCHES else host, port) for host in hosts]
     return choose_query_address([pair for pair in listeners if pair[0] != "none"], default)

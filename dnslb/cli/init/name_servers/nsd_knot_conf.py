@@ -18,8 +18,8 @@ from dnslb.cli.init.name_servers.local_zone_model import (
 from dnslb.errors import DnslbError
 
 INCLUDE_DEPTH_MAX = 10
-NSD_CONF, NSD_ZONES, NSD_LIST = "/etc/nsd/nsd.conf", "/etc/nsd", "/var/lib/nsd/zone.list"
-KNOT_CONF, KNOT_STORAGE, KNOT_FILE = "/etc/knot/knot.conf", "/var/lib/knot", "%s.zone"
+NSD_CONF, NSD_ZONES_DIR, NSD_ZONE_LIST = "/etc/nsd/nsd.conf", "/etc/nsd", "/var/lib/nsd/zone.list"
+KNOT_CONF, KNOT_STORAGE, KNOT_ZONE_FILE = "/etc/knot/knot.conf", "/var/lib/knot", "%s.zone"
 """The default paths in Debian's packages."""
 _NSD_CLAUSES = ("server", "verify", "key", "pattern", "zone", "tls-auth", "remote-control")
 _NSD_WORD = re.compile(r"""\#.*|"([^"]*)"|'([^']*)'|([^\s"]+)|(")""")
@@ -66,7 +66,7 @@ def read_clauses(path: Path, *, by_name: bool, depth: int = 0) -> Iterator[Claus
     if depth > INCLUDE_DEPTH_MAX:
         raise DnslbError(f"{path} includes itself")
     clause, kind, key, count = Clause("", path), "", "", 0
-    for location, word, is_unquoted, column in _words(path, by_name=by_name):
+    for location, word, is_unquoted, column in _tokenize(path, by_name=by_name):
         keyword = _KEYWORD.fullmatch(word) if is_unquoted else None
         if word == "-" and is_unquoted and not by_name:
             yield clause
@@ -87,7 +87,7 @@ def read_clauses(path: Path, *, by_name: bool, depth: int = 0) -> Iterator[Claus
     yield clause
 
 
-def _words(path: Path, *, by_name: bool) -> Iterator[tuple[str, str, bool, int]]:
+def _tokenize(path: Path, *, by_name: bool) -> Iterator[tuple[str, str, bool, int]]:
     """Yield each word's file and line, its text, whether it is unquoted, and its column."""
     for line_number, line in enumerate(read_text(path).split("\n"), 1):
         text = line if by_name else _BLANKS_BEFORE_COLON.sub(r"\1:", line)
@@ -124,14 +124,14 @@ def nsd_zones(path: Path) -> Iterator[LocalZone]:
     clauses = list(read_clauses(path, by_name=True))
     patterns = {clause.value("name"): clause for clause in clauses if clause.kind == "pattern"}
     server = _merge_clauses(clauses, "server")
-    directory = Path(server.value("zonesdir") or NSD_ZONES)
+    directory = Path(server.value("zonesdir") or NSD_ZONES_DIR)
     # nsd.conf(5) says that remote control is off by default, but since 4.0 it is on (see
     # nsd-checkconf -o).
     control_enable = _merge_clauses(clauses, "remote-control").value("control-enable") or "yes"
     is_controlled = control_enable.lower() != "no"
     control_cmd = "nsd-control" if str(path) == NSD_CONF else f"nsd-control -c {path}"
     zones = [clause for clause in clauses if clause.kind == "zone"]
-    zones += _added_zones(directory / (server.value("zonelistfile") or NSD_LIST), path)
+    zones += _added_zones(directory / (server.value("zonelistfile") or NSD_ZONE_LIST), path)
     for zone in zones:
         name = (zone.value("name") or "").lower().removesuffix(".")
         if zone.value("name") is None:
@@ -221,7 +221,7 @@ def knot_zones(path: Path) -> Iterator[LocalZone]:
         keys = [key for acl in update_acls for key in acl.get_all("key")]
         files = [by_id["key", key].file for key in keys if ("key", key) in by_id]
         storage = settings.get("storage", [KNOT_STORAGE])[-1]
-        file = settings.get("file", [KNOT_FILE])[-1]
+        file = settings.get("file", [KNOT_ZONE_FILE])[-1]
         primaries = [by_id.get(("remote", remote_id)) for remote_id in settings.get("master", ())]
         yield LocalZone(
             name,

@@ -16,7 +16,7 @@ from dnslb.cli.init.name_servers.local_zone_model import (
     read_text,
     to_port,
 )
-from dnslb.cli.init.name_servers.named_conf import named_zones
+from dnslb.cli.init.name_servers.named_conf import bind_zones
 
 CONFIG_DIRECTORIES = ("/etc/powerdns", "/etc/pdns")
 """The configuration directories of the Debian and Fedora packages."""
@@ -44,10 +44,10 @@ class PowerDnsSettings:
 
 def read_powerdns(path: Path) -> PowerDnsSettings:
     """Parse pdns.conf and its includes. Raises `DnslbError` if they are unreadable or invalid."""
-    settings = _read(path)
+    settings = _read_settings(path)
     directory = settings.get("include-dir")
     for file in expand_include("*.conf", Path(directory)) if directory else ():
-        settings = _read(file, settings)
+        settings = _read_settings(file, settings)
     backends = {entry.partition(":")[0] for entry in _split_list(settings.get("launch", ""))}
     port = to_port(settings.get("local-port") or str(DNS_PORT), str(path))
     address = choose_query_address(
@@ -67,7 +67,7 @@ def read_powerdns(path: Path) -> PowerDnsSettings:
                 is_dynamic=False,
                 reload=f"{control_cmd} bind-reload-now {{zone}}",
             )
-            for zone in named_zones(Path(config))
+            for zone in bind_zones(Path(config))
         ]
     return PowerDnsSettings(
         address,
@@ -107,7 +107,7 @@ def _parse_listen_addresses(text: str, port: int, location: str) -> list[tuple[s
     return listeners
 
 
-def _read(path: Path, base_settings: dict[str, str] | None = None) -> dict[str, str]:
+def _read_settings(path: Path, base_settings: dict[str, str] | None = None) -> dict[str, str]:
     settings = dict(base_settings or {})
     for line_number, key, is_append, value in _lines(read_text(path)):
         settings[key] = f"{settings[key]},{value}" if is_append and settings.get(key) else value

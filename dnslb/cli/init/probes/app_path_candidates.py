@@ -15,7 +15,7 @@ from urllib.parse import urljoin, urlsplit
 
 REFERENCES_MAX = 2000
 _DEPTH_MAX = 3
-_ATTRIBUTE = re.compile(
+_ATTRIBUTE_PATTERN = re.compile(
     r"""\s(?:href|src|action|data-[\w-]{1,40})\s{0,9}=\s{0,9}["']?([^\s"'<>]{1,200})""",
     re.IGNORECASE,
 )
@@ -76,12 +76,12 @@ def referenced_paths(body: bytes, host: str, base: str) -> list[str]:
     text = body.decode(errors="replace").replace("\\/", "/")
     references = [*_REFRESH_URL.findall(text), *_LITERAL.findall(text), *_ROBOTS_RULE.findall(text)]
     if text.lstrip("\ufeff \t\r\n").startswith("<"):
-        references = [*map(html.unescape, _ATTRIBUTE.findall(text)), *references]
+        references = [*map(html.unescape, _ATTRIBUTE_PATTERN.findall(text)), *references]
     unique_refs = list(dict.fromkeys(references))[:REFERENCES_MAX]
     return list(filter(None, (same_origin_path(ref, host, base) for ref in unique_refs)))
 
 
-def named_files(body: bytes, host: str, bases: Iterable[str]) -> list[str]:
+def quoted_file_paths(body: bytes, host: str, bases: Iterable[str]) -> list[str]:
     """Return the paths of the pages and scripts on ``host`` whose names are quoted in ``body``.
 
     A relative name is resolved against each of ``bases``, because a browser resolves it against
@@ -98,7 +98,7 @@ def linked_files(paths: Sequence[str]) -> list[str]:
     return [*source_files(paths), *(path for path in paths if path.endswith((".html", ".htm")))]
 
 
-def query_scripts(paths: Iterable[str]) -> list[str]:
+def read_only_scripts(paths: Iterable[str]) -> list[str]:
     """Return the server-side scripts among ``paths`` whose names suggest that they only read.
 
     PHP and CGI run a script whatever the request method, so other scripts are never requested.

@@ -9,7 +9,7 @@ from dnslb.net.http.client import ClientResponse
 
 # HTTP statuses that do not prove that the application responded: proxies also generate them, often
 # with a page that does not identify the proxy.
-_INCONCLUSIVE = frozenset({301, 308, 400, 403, 421, 429})
+_AMBIGUOUS_CODES = frozenset({301, 308, 400, 403, 421, 429})
 BAD_REQUEST_CODES = frozenset({400, 405, 406, 415, 422, 426})
 """The statuses with which an RPC or WebSocket endpoint rejects a plain GET request."""
 SCRIPT_RESPONSE_BYTES_MAX = 16 * 1024
@@ -18,7 +18,7 @@ _NGINX_ETAG = re.compile(r'(W/)?"[0-9a-f]{8}-[0-9a-f]+"')
 _MAX_AGE = re.compile(r"max-?age=0*[1-9]", re.IGNORECASE)
 _NO_CACHE_PATTERN = re.compile(r"no-store|no-cache|private", re.IGNORECASE)
 _APPLICATION_HEADER = re.compile(r"x-powered-by|x-runtime|dav|etag|content-language|.*-version")
-_FRONT_SERVER = re.compile(
+_WEB_SERVER_PATTERN = re.compile(
     r"nginx|openresty|angie|tengine|caddy|apache(?!-)|lighttpd|litespeed|varnish|envoy|kong|apisix"
     r"|iis|elb|cloud|gateway|proxy",
     re.IGNORECASE,
@@ -85,7 +85,7 @@ def lacks_front_server_headers(response: ClientResponse) -> bool:
     HAProxy's has no Date, and those of the other proxies name only the proxy as the server.
     """
     servers = response.headers.get("server", "").split(",")
-    return "date" in response.headers and not all(map(_FRONT_SERVER.search, servers))
+    return "date" in response.headers and not all(map(_WEB_SERVER_PATTERN.search, servers))
 
 
 def requires_login(response: ClientResponse) -> bool:
@@ -147,7 +147,7 @@ def is_script_output(response: ClientResponse, missing_page: ClientResponse | No
 def is_from_application(response: ClientResponse) -> bool:
     """Return whether a response of any status shows no sign of coming from the web server."""
     status, headers = response.status, response.headers
-    if is_web_server(response) or status in _INCONCLUSIVE or (status >= 500 and status != 501):
+    if is_web_server(response) or status in _AMBIGUOUS_CODES or (status >= 500 and status != 501):
         return False
     # A redirect to an absolute URL proves nothing: web servers send those too, for example to a
     # login service or to another host name.

@@ -21,10 +21,10 @@ from dnslb.cli.init.probes.app_path_candidates import (
     is_read_only,
     is_safe_prefix,
     linked_files,
-    named_files,
     prefixes_of,
-    query_scripts,
+    quoted_file_paths,
     ranked_prefixes,
+    read_only_scripts,
     referenced_paths,
     same_origin_path,
     source_files,
@@ -47,7 +47,7 @@ from dnslb.cli.init.probes.app_response_detection import (
     software_of,
 )
 from dnslb.cli.init.probes.proxied_paths import NO_PROXY, LocalProxy, unchecked_paths
-from dnslb.model.balancers.auto_checks import PAGE, UNKNOWN_HERE
+from dnslb.model.balancers.auto_checks import BAD_HOST_CODES, PAGE
 from dnslb.model.checks.http_options import Method
 from dnslb.model.checks.response_origin import passed_through_cache
 from dnslb.net.http.cache_busting import has_unique_query, with_unique_query
@@ -118,12 +118,12 @@ _GATEWAY_ERRORS = frozenset({502, 503, 504})
 Failure = Literal["timeout", "error"]
 Send = Callable[[str, Method, str], Awaitable[ClientResponse | Failure]]
 """Sends one request, given the address, the method and the path. It follows no redirect."""
-_Pages = Sequence[tuple[str, ClientResponse]]
+_RedirectChain = Sequence[tuple[str, ClientResponse]]
 """The path and the response of each request in a chain of redirects."""
 Obstacle = Literal[
     "rate-limit", "servers-differ", "unfinished", "not-application", "constant", "cache"
 ]
-Login = Literal["page", "gateway", "unknown"]
+LoginSource = Literal["page", "gateway", "unknown"]
 """What demands a login: a page of the site, a gateway or the web server, or any of these."""
 
 
@@ -162,9 +162,9 @@ class ApplicationCheck:
     """Why no suitable GET or OPTIONS request was found, if the reason is known."""
     down_servers: tuple[str, ...] = ()
     """The servers whose web server responds while their application does not."""
-    limits_rate: bool = False
+    is_rate_limited: bool = False
     """Whether a server returns 503 if requests follow each other too closely."""
-    given_path: str = ""
+    custom_path: str = ""
     """The path that the operator chose, if any."""
     is_static: bool = False
     """Whether the front page, or the given path, evidently comes from the web server itself."""
@@ -173,7 +173,7 @@ class ApplicationCheck:
     front_page: ClientResponse | None = field(default=None, compare=False)
     is_options_only: bool = False
     """Whether the check sends no GET request, not even for the front page."""
-    login: Login | None = None
+    login: LoginSource | None = None
     """What demands a login, if even a request for a page that does not exist needs one."""
     proxy: LocalProxy = NO_PROXY
     has_other_api: bool = False
@@ -187,7 +187,7 @@ class ApplicationCheck:
     def is_behind_login(self) -> bool:
         """Whether the site asks for a login, and no health endpoint is known to be exempt."""
         get_check = self.health
-        if get_check is None or get_check.may_be_fixed or self.given_path:
+        if get_check is None or get_check.may_be_fixed or self.custom_path:
             return self.login is not None
         # A health endpoint under a prefix may be that of the login service.
         return self.login is not None and get_check.path.partition("?")[0] not in HEALTH_PATHS
@@ -197,7 +197,7 @@ class ApplicationCheck:
         """The forwarded paths whose upstream may receive no check."""
         paths = [request.path for request in self.requests]
         if self.health is None and not self.is_options_only:
-            paths.append(self.given_path or "/")
+            paths.append(self.custom_path or "/")
         return unchecked_paths(_API_ROUTES if self.has_other_api else self.proxy.routes, paths)
 
     def as_single_request(self) -> ApplicationCheck:
@@ -205,11 +205,11 @@ class ApplicationCheck:
         if self.options is None:
             return self
         page = self.health
-        if page is None and self.given_path:
+        if page is None and self.custom_path:
             return replace(self, options=None)
         if page is None and self.front_page is not None and self.options.path == "/":
             page = Evidence("GET", "/", self.front_page, self.options.may_be_fixed)
-        needs_sign = bool(self.given_path) or (
+        needs_sign = bool(self.custom_path) or (
             self.is_static and page is not None and page.path in HEALTH_PATHS
         )
         is_weaker = page is not None and page.may_be_fixed and not self.options.may_be_fixed
@@ -232,7 +232,7 @@ class ApplicationCheck:
         else:
             # For the front page, auto-detection accepts the other client errors by itself.
             status = self.front_status
-            is_needed = status == 400 and not self.given_path and bool(self.health or self.options)
+            is_needed = status == 400 and not self.custom_path and bool(self.health or self.options)
         return tuple(sorted((*PAGE, status, status))) if is_needed else ()
 
     @property
@@ -254,10 +254,10 @@ class ApplicationCheck:
         By default, dnslb sends a second check at once to confirm a recovery, and to test whether
         the server can spare an idle connection.
         """
-        return {"rise": 1, "hold": False} if self.limits_rate else {}
+        return {"rise": 1, "hold": False} if self.is_rate_limited else {}
 
 
-class _BudgetSpent(Exception):
+class _RequestLimitReached(Exception):
     """A server has been sent `REQUESTS_MAX` requests."""
 
 
@@ -274,7 +274,7 @@ async def find_application_check(
     the health path that the operator has chosen, if any.
     """
     client = _Client(send, servers)
-    search = _Search(client, path, host, proxy)
+    search = _ApplicationSearch(client, path, host, proxy)
     with trio.move_on_after(SEARCH_S_MAX):
         for server in servers[:SEARCHED_SERVERS_MAX]:
             app_check = await search.search_on(server)
@@ -293,13 +293,13 @@ class _Client:
         self._send = send
         self._servers = servers
         self._responses: dict[tuple[str, Method, str], ClientResponse | Failure] = {}
-        self._timeouts: Counter[str] = Counter()
-        self._pauses: Counter[str] = Counter()
+        self._timeout_counts: Counter[str] = Counter()
+        self._pause_counts: Counter[str] = Counter()
         self.request_counts: Counter[str] = Counter()
         # Whether `probe` has skipped a request because of `REQUESTS_MAX`.
         self.is_budget_spent = False
         # Whether a server has returned 503 only because requests came too fast.
-        self.limits_rate = False
+        self.is_rate_limited = False
         # The servers that have returned a gateway error or timed out.
         self.failing_servers: set[str] = set()
 
@@ -309,7 +309,7 @@ class _Client:
         A server that has returned nothing but 400 may be rejecting the host name instead.
         """
         statuses = (_status(reply) for key, reply in self._responses.items() if key[0] == server)
-        knows_host = any(0 < status < 500 and status not in UNKNOWN_HERE for status in statuses)
+        knows_host = any(0 < status < 500 and status not in BAD_HOST_CODES for status in statuses)
         return response.status in BAD_REQUEST_CODES and knows_host and not is_web_server(response)
 
     async def repeat_cache_miss(self, server: str, evidence: Evidence) -> ClientResponse | None:
@@ -330,14 +330,14 @@ class _Client:
         async def compare(server: str) -> None:
             try:
                 response = await self._request(server, evidence.method, evidence.path)
-                if _matches(response, evidence):
+                if _matches_evidence(response, evidence):
                     return
                 # Count the server as down only if both GET and OPTIONS fail. An application that is
                 # running but reports itself unhealthy still responds to one of the two.
                 get = await self._request(server, "GET", evidence.path)
                 options = await self._request(server, "OPTIONS", evidence.path)
                 (down if _is_outage(get) and _is_outage(options) else differing_servers).add(server)
-            except _BudgetSpent:
+            except _RequestLimitReached:
                 differing_servers.add(server)
 
         async with trio.open_nursery() as nursery:
@@ -349,11 +349,11 @@ class _Client:
         """Send one request while searching for a check, and return the response; None if the
         request failed or was not sent.
         """
-        if self._timeouts[server] >= TIMEOUTS_MAX:
+        if self._timeout_counts[server] >= TIMEOUTS_MAX:
             return None
         try:
             response = await self._request(server, method, path)
-        except _BudgetSpent:
+        except _RequestLimitReached:
             self.is_budget_spent = True
             return None
         return response if isinstance(response, ClientResponse) else None
@@ -363,16 +363,16 @@ class _Client:
         if (cached_response := self._responses.get((server, method, path))) is not None:
             return cached_response
         response = await self._send_counted(server, method, path)
-        if (status := _status(response)) in (429, 503) and self._pauses[server] < PAUSES_MAX:
-            self._pauses[server] += 1
+        if (status := _status(response)) in (429, 503) and self._pause_counts[server] < PAUSES_MAX:
+            self._pause_counts[server] += 1
             await trio.sleep(RATE_LIMIT_PAUSE_S)
             response = await self._send_counted(server, method, path)
             if _status(response) != status:
-                self._pauses[server] = 0
-                self.limits_rate |= status == 503
+                self._pause_counts[server] = 0
+                self.is_rate_limited |= status == 503
         if _is_outage(response):
             self.failing_servers.add(server)
-        self._timeouts[server] += response == "timeout"
+        self._timeout_counts[server] += response == "timeout"
         self._responses[server, method, path] = response
         return response
 
@@ -380,12 +380,12 @@ class _Client:
         self, server: str, method: Method, path: str
     ) -> ClientResponse | Failure:
         if self.request_counts[server] >= REQUESTS_MAX:
-            raise _BudgetSpent
+            raise _RequestLimitReached
         self.request_counts[server] += 1
         return await self._send(server, method, request_target(path))
 
 
-class _Search:
+class _ApplicationSearch:
     """The search for one name, and its findings so far.
 
     The ``_is_*`` predicates may send requests through the client, but never change the findings.
@@ -394,14 +394,14 @@ class _Search:
     def __init__(self, client: _Client, given_path: str, host: str, proxy: LocalProxy) -> None:
         self._client = client
         self._probe = client.probe
-        self._given_path = given_path
+        self._custom_path = given_path
         self._host = host
         self._proxy = proxy
         self._proxied = [p for p in proxy.routes if p != "/" and is_safe_prefix(p)][:PREFIXES_MAX]
-        self._control_path = f"/dnslb-{secrets.token_hex(6)}"
+        self._random_path = f"/dnslb-{secrets.token_hex(6)}"
         self._obstacle: Obstacle | None = None
         self._is_static = False
-        self._login: Login | None = None
+        self._login: LoginSource | None = None
         self._has_other_api = False
         self._front_page: ClientResponse | None = None
         # The first health path whose response may be a fixed one of the web server.
@@ -418,14 +418,14 @@ class _Search:
         """
         front = self._front_page = await self._probe(server, "GET", "/")
         is_bare = front is not None and await self._is_web_server(server, "/", front)
-        pages = await self._follow_redirects(server, self._given_path or "/")
+        pages = await self._follow_redirects(server, self._custom_path or "/")
         self._is_static = bool(pages) and all(
             [await self._is_web_server(server, *p) for p in pages]
         )
         self._login = await self._find_login(server, pages)
         self._has_other_api = not self._proxy.routes and await self._is_api_separate(server)
-        if self._given_path:
-            get_check = await self._try_given_path(server, pages)
+        if self._custom_path:
+            get_check = await self._try_custom_path(server, pages)
         else:
             get_check = await self._find_health_path(server, HEALTH_PATHS)
         if get_check is not None and is_bare and not is_cacheable(get_check.response):
@@ -435,7 +435,7 @@ class _Search:
         if get_check is None and is_bare and front and front.status == 401 and not self._proxied:
             return self.result(self._fallback_health, None)  # The login covers the whole site.
         options = await self._find_options_path(server, self._options_paths(get_check), get_check)
-        if get_check is None and options is None and not self._given_path:
+        if get_check is None and options is None and not self._custom_path:
             get_check, options = await self._search_prefixes(server, pages)
         return await self._best_check(server, get_check, options)
 
@@ -443,16 +443,16 @@ class _Search:
         self, server: str, get_check: Evidence | None, options: Evidence | None
     ) -> ApplicationCheck:
         """Build the check from the GET and OPTIONS requests found, or from weaker substitutes."""
-        if options is not None and self._client.limits_rate:
+        if options is not None and self._client.is_rate_limited:
             # Drop the OPTIONS check on a rate-limited server: the daemon may send both checks at
             # once, and would count the resulting 503 as a failure.
             options, self._obstacle = None, "rate-limit"
         if options is None and get_check is not None and is_cacheable(get_check.response):
             get_check = await self._find_uncached_get(server, get_check.path) or get_check
-        if options is None and get_check is None and not self._given_path:
+        if options is None and get_check is None and not self._custom_path:
             get_check = await self._find_last_resort(server)
         is_reached = get_check is not None and not _may_be_cached(get_check)
-        options = options or (None if is_reached or self._client.limits_rate else self.fallback)
+        options = options or (None if is_reached or self._client.is_rate_limited else self.fallback)
         # A response that may be fixed is still a better check than the web server's own page.
         keeps_health = options is None or (options is self.fallback and options.path == "/")
         check = self.result(get_check or (self._fallback_health if keeps_health else None), options)
@@ -462,15 +462,15 @@ class _Search:
         self, get_check: Evidence | None, options: Evidence | None, obstacle: Obstacle | None = None
     ) -> ApplicationCheck:
         """Return the chosen requests together with what the search has learned about the site."""
-        options = None if self._client.limits_rate else options
+        options = None if self._client.is_rate_limited else options
         known_obstacle = self._obstacle or ("unfinished" if self._client.is_budget_spent else None)
         return ApplicationCheck(
             get_check,
             options,
-            obstacle=obstacle or (known_obstacle if options is None or self._given_path else None),
+            obstacle=obstacle or (known_obstacle if options is None or self._custom_path else None),
             down_servers=tuple(sorted(self._down_servers)),
-            limits_rate=self._client.limits_rate,
-            given_path=self._given_path,
+            is_rate_limited=self._client.is_rate_limited,
+            custom_path=self._custom_path,
             is_static=self._is_static,
             front_status=self._front_page.status if self._front_page else 0,
             front_page=self._front_page,
@@ -479,7 +479,7 @@ class _Search:
             has_other_api=self._has_other_api,
         )
 
-    async def _find_login(self, server: str, pages: _Pages) -> Login | None:
+    async def _find_login(self, server: str, pages: _RedirectChain) -> LoginSource | None:
         """Return what demands a login on the way through ``pages``, unless requests get past it.
 
         A gateway does not know which pages exist, so it also demands a login for a missing one.
@@ -500,7 +500,7 @@ class _Search:
     async def _is_api_separate(self, server: str) -> bool:
         """Return whether different software reports a missing page under / and under /api/."""
         software = set()
-        for path in (self._control_path, _API + UNKNOWN_PAGE):
+        for path in (self._random_path, _API + UNKNOWN_PAGE):
             page = await self._probe(server, "GET", path)
             if page is None or page.status >= 500 or is_web_server(page):
                 return False
@@ -530,7 +530,7 @@ class _Search:
         """
         paths = (get_check.path, *OPTIONS_PATHS) if get_check else OPTIONS_PATHS
         page = get_check.response if get_check else self._front_page
-        if self._given_path or self._is_static or page is None or is_cacheable(page):
+        if self._custom_path or self._is_static or page is None or is_cacheable(page):
             return paths
         if get_check is not None and get_check.path.startswith(_API):
             return "/", *paths
@@ -550,7 +550,7 @@ class _Search:
             path = target
         return pages
 
-    async def _try_given_path(self, server: str, pages: _Pages) -> Evidence | None:
+    async def _try_custom_path(self, server: str, pages: _RedirectChain) -> Evidence | None:
         """Return the first response to the operator's path, or to a redirect from that path, that
         does not come from the web server.
         """
@@ -559,12 +559,12 @@ class _Search:
                 is_constant = await self._is_constant(server, path, page)
                 is_constant = is_constant and not await self._is_forwarded(server, path, page)
                 if page.status in BAD_REQUEST_CODES:
-                    evidence = Evidence("GET", self._given_path, page, may_be_fixed=is_constant)
+                    evidence = Evidence("GET", self._custom_path, page, may_be_fixed=is_constant)
                     return evidence if self._client.is_rejection(server, page) else None
                 if is_constant and not is_cache_hit(page):
                     self._obstacle = "constant"
                     return None
-                return Evidence("GET", self._given_path, page)
+                return Evidence("GET", self._custom_path, page)
         self._obstacle = "not-application" if pages else self._obstacle
         return None
 
@@ -572,7 +572,7 @@ class _Search:
         self, server: str, paths: Sequence[str], prefix: str = "/"
     ) -> Evidence | None:
         front_page = await self._probe(server, "GET", prefix)
-        control_path = self._control_path if prefix == "/" else prefix + UNKNOWN_PAGE
+        control_path = self._random_path if prefix == "/" else prefix + UNKNOWN_PAGE
         control_page = await self._get_from_application(server, control_path)
         for path in paths:
             response = await self._probe(server, "GET", path)
@@ -656,7 +656,7 @@ class _Search:
     async def _is_forwarded(self, server: str, path: str, page: ClientResponse) -> bool:
         """Return whether a page that ignores the method shows that it came from an upstream."""
         front = self._front_page
-        if front is None or (requires_login(front) and self._given_path):
+        if front is None or (requires_login(front) and self._custom_path):
             return False  # The path may be the health endpoint of a login gateway.
         if self._login == "page" and requires_login(page):
             return True
@@ -672,7 +672,7 @@ class _Search:
         """Return whether ``page`` keeps its Content-Type, unlike a fixed response of nginx."""
         if not page.body:
             return False
-        if self._is_static and is_same(page, await self._probe(server, "GET", self._control_path)):
+        if self._is_static and is_same(page, await self._probe(server, "GET", self._random_path)):
             return False  # An error_page keeps its Content-Type, whatever the URL.
         reply = await self._probe(server, "GET", path + _IMAGE_SUFFIX)
         if reply is None or is_web_server(reply) or _media_type(reply) != _media_type(page):
@@ -696,17 +696,17 @@ class _Search:
             return False
         return response is not None
 
-    async def _search_prefixes(self, server: str, pages: _Pages) -> _GetAndOptions:
+    async def _search_prefixes(self, server: str, pages: _RedirectChain) -> _GetAndOptions:
         """Return the GET and OPTIONS requests for the first prefix with an application."""
         if self._obstacle == "cache" and not self._is_static:
             return None, None  # The application is at the top level, and only the cache hides it.
         references, files = await self._references(server, pages) if self._is_static else ([], [])
-        if script := await self._find_script(server, query_scripts(files)):
+        if script := await self._find_script(server, read_only_scripts(files)):
             return None, script
         linked_prefixes = ranked_prefixes(references)[:PREFIXES_MAX]
         landing_prefixes = [prefix for path, _ in pages for prefix in prefixes_of(path)][:1]
         prefixes = [*landing_prefixes, *self._proxied, *linked_prefixes, *CONVENTIONAL_PREFIXES]
-        control = await self._get_from_application(server, self._control_path)
+        control = await self._get_from_application(server, self._random_path)
         if control:
             self._reached_prefixes["/"] = None
         for prefix in dict.fromkeys(prefixes):
@@ -738,11 +738,11 @@ class _Search:
         paths = [*([get_check.path] if get_check else []), root, directory + UNKNOWN_PAGE]
         return get_check, await self._find_options_path(server, paths, get_check)
 
-    async def _references(self, server: str, pages: _Pages) -> tuple[list[str], list[str]]:
+    async def _references(self, server: str, pages: _RedirectChain) -> tuple[list[str], list[str]]:
         """Return the paths, and the files, that the site's static files refer to."""
         base, page = pages[-1]
         paths = referenced_paths(page.body, self._host, base)
-        files = named_files(page.body, self._host, [base])
+        files = quoted_file_paths(page.body, self._host, [base])
         seeds = [*source_files(paths)[:SOURCE_FILES_MAX], "/robots.txt"]
         read = {base}
         for _ in range(len(seeds) + LINKED_FILES_MAX):
@@ -753,7 +753,7 @@ class _Search:
             source = await self._probe(server, "GET", file)
             if source is not None and source.status == 200 and not is_same(source, page):
                 paths += referenced_paths(source.body, self._host, base)
-                files += named_files(source.body, self._host, [base, file])
+                files += quoted_file_paths(source.body, self._host, [base, file])
         return paths, files
 
     async def _find_script(self, server: str, scripts: Sequence[str]) -> Evidence | None:
@@ -862,7 +862,7 @@ def _media_type(response: ClientResponse) -> str:
     return response.headers.get("content-type", "")
 
 
-def _matches(response: ClientResponse | Failure, evidence: Evidence) -> bool:
+def _matches_evidence(response: ClientResponse | Failure, evidence: Evidence) -> bool:
     """Return whether the request in ``evidence``, when sent to another server, got a ``response``
     that also comes from the application.
     """

@@ -9,11 +9,11 @@ from dnslb.api.text import join_limited
 from dnslb.cli.init.probes.app_response_detection import is_cache_hit
 from dnslb.cli.init.probes.application_check import ApplicationCheck, Evidence, Obstacle
 from dnslb.model.checks.response_origin import passed_through_cache
-from dnslb.net.http.cache_busting import PARAMETER, has_unique_query
+from dnslb.net.http.cache_busting import QUERY_PARAM, has_unique_query
 
 PATHS_SHOWN_MAX = 8
 _SET_PATH = "set the check's path to a health endpoint of the application"
-_ADVICE: Mapping[Obstacle | None, str] = {
+_OBSTACLE_ADVICE: Mapping[Obstacle | None, str] = {
     None: f"If there is an application, {_SET_PATH}",
     "rate-limit": "A second check request could exceed the rate limit, and a healthy server would "
     "then return status 503. Make the limit return 429, and run dnslb init again",
@@ -27,13 +27,13 @@ _ADVICE: Mapping[Obstacle | None, str] = {
     "constant": "The given path returns the same response to every HTTP method, so the response "
     "may come from the web server itself. If it does, check a path that the application answers",
 }
-_GIVEN_PATH_OBSTACLES = ("rate-limit", "not-application", "constant")
+_CUSTOM_PATH_OBSTACLES = ("rate-limit", "not-application", "constant")
 
 
 def describe_requests(app_check: ApplicationCheck) -> str:
     """Return the chosen requests and their responses, without any conclusion from them."""
     if not app_check.requests:
-        return f"The check sends GET {app_check.given_path or '/'}"
+        return f"The check sends GET {app_check.custom_path or '/'}"
     text = f"The check sends {', and '.join(map(_describe_exchange, app_check.requests))}"
     if app_check.login == "page" and app_check.is_behind_login:
         text += ". It does not log in, so it covers only the process that serves the login page"
@@ -84,14 +84,14 @@ def _unreached_reason(check: ApplicationCheck) -> str:
     if not check.requests:
         return _describe_failed_search(check)
     if check.obstacle == "not-application":
-        return _ADVICE[check.obstacle]
+        return _OBSTACLE_ADVICE[check.obstacle]
     if all(request.may_be_fixed for request in check.requests):
         req = check.requests[0]
         return (
             f"The response to {req.method} {req.path} has no sign of an application, and may be a "
             f"fixed one of the web server. If it is, {_SET_PATH}"
         )
-    return _ADVICE[check.obstacle] if check.obstacle == "rate-limit" else ""
+    return _OBSTACLE_ADVICE[check.obstacle] if check.obstacle == "rate-limit" else ""
 
 
 def _describe_cache(app_check: ApplicationCheck) -> str:
@@ -111,19 +111,19 @@ def application_notes(app_check: ApplicationCheck) -> Iterator[str]:
     """Yield explanations of the chosen keys, and ways to improve the check."""
     get_check = app_check.health
     if get_check is not None and has_unique_query(get_check.path):
-        yield f"{PARAMETER} changes with each request to bypass caches, so limit their size"
+        yield f"{QUERY_PARAM} changes with each request to bypass caches, so limit their size"
         if not passed_through_cache(get_check.response.headers):
             yield "Make sure that no cache ignores the query string"
     if app_check.may_be_cached and get_check and not _describe_cache(app_check):
         yield f"Make sure that no cache stores {get_check.path}"
     if app_check.options is not None and app_check.obstacle == "constant":
-        yield _ADVICE["constant"]
+        yield _OBSTACLE_ADVICE["constant"]
     if app_check.options is not None:
         yield "Most caches forward OPTIONS. Any status below 500, and 501, counts as healthy"
     is_front_page = get_check is None or get_check.path.partition("?")[0] == "/"
-    if app_check.requests and is_front_page and not app_check.given_path:
+    if app_check.requests and is_front_page and not app_check.custom_path:
         yield f"To detect failures such as a lost database, {_SET_PATH}"
-    if app_check.limits_rate:
+    if app_check.is_rate_limited:
         yield "The settings rise = 1 and hold = false keep the checks within the rate limit"
 
 
@@ -132,7 +132,7 @@ def describe_accepted_status(app_check: ApplicationCheck) -> str:
     if app_check.expected_statuses:
         status = app_check.health.response.status if app_check.health else app_check.front_status
         return f"The key expect makes status {status} count as healthy"
-    if app_check.front_status == 404 and "path" not in app_check.keys and not app_check.given_path:
+    if app_check.front_status == 404 and "path" not in app_check.keys and not app_check.custom_path:
         return "The front page returns 404, which counts as healthy for this name"
     return ""
 
@@ -140,21 +140,21 @@ def describe_accepted_status(app_check: ApplicationCheck) -> str:
 def _describe_failed_search(check: ApplicationCheck) -> str:
     if check.is_static:
         text = (
-            f"Only the web server is checked: it answers {check.given_path or '/'} itself, so a "
+            f"Only the web server is checked: it answers {check.custom_path or '/'} itself, so a "
             "server whose application has failed would stay in DNS"
         )
     elif check.obstacle is not None:
-        return _ADVICE[check.obstacle]
-    elif check.front_page is None or check.given_path:
-        text = f"GET {check.given_path or '/'} got no usable response from an application"
+        return _OBSTACLE_ADVICE[check.obstacle]
+    elif check.front_page is None or check.custom_path:
+        text = f"GET {check.custom_path or '/'} got no usable response from an application"
     else:
         text = (
             f"The response to GET / (status {check.front_status}) has no sign of an application, "
             "and may be a fixed one of the web server"
         )
-    if check.given_path and check.obstacle not in _GIVEN_PATH_OBSTACLES:
+    if check.custom_path and check.obstacle not in _CUSTOM_PATH_OBSTACLES:
         return text
-    return f"{text}. {_ADVICE[check.obstacle]}"
+    return f"{text}. {_OBSTACLE_ADVICE[check.obstacle]}"
 
 
 def _describe_exchange(evidence: Evidence) -> str:

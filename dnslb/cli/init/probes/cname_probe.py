@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from dnslb.advice.response_origin import describe_origin
 from dnslb.cli.init.probes.service_check_presets import check_for_port
-from dnslb.model.balancers.endpoint_input_parsing import read_url
+from dnslb.model.balancers.endpoint_input_parsing import normalize_url
 from dnslb.model.balancers.loadbalancer import Endpoint, cname_endpoint
 from dnslb.model.checks.monitor import HTTP_PORTS, Monitor
 from dnslb.model.cname import to_target
@@ -45,7 +45,7 @@ async def probe_target(name: str, alias: str, port: int, path: str) -> TargetChe
 
     async def check(scheme: str, target_port: int, page: str) -> CheckResult:
         target = to_target(alias)
-        url = read_url(f"{scheme}://{target}:{target_port}{page}")
+        url = normalize_url(f"{scheme}://{target}:{target_port}{page}")
         monitor = Monitor.from_url(url, may_resolve=True, timeout_s=TIMEOUT_S)
         endpoint = cname_endpoint(name, Endpoint(monitor, target), target)
         return await check_once(endpoint.monitor, CheckContext(trust_store, (name,)))
@@ -56,7 +56,7 @@ async def probe_target(name: str, alias: str, port: int, path: str) -> TargetChe
     if not schemes:
         service, result = check_for_port(port), await check("tcp", port, "")
         failure = "" if result.healthy else result.message
-        return TargetCheck(service.url(alias, port), service.keys, failure, service.coverage)
+        return TargetCheck(service.url(alias, port), service.keys, failure, service.warning)
     failures = []
     for scheme in schemes:
         url = f"{scheme}://{alias}{f':{port}' if is_other_port else ''}{path or '/'}"

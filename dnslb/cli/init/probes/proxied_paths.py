@@ -24,7 +24,7 @@ _INCLUDE = re.compile(
 )
 _NGINX_TOKEN = re.compile(r""""[^"]*"|'[^']*'|[{};]|[^\s{};]+""")
 _URL_PATH = re.compile(r"\A(\w+://(?!unix:)[^/$]+).*")
-_LEADING_WORDS = re.compile(r"\^?(/[\w./-]*)(?:\((?:\?:)?([\w./|-]+)\))?", re.ASCII)
+_LITERAL_PREFIX_PATTERN = re.compile(r"\^?(/[\w./-]*)(?:\((?:\?:)?([\w./|-]+)\))?", re.ASCII)
 _ANY_PHP_SCRIPT = re.compile(r"(?!\^?/[\w-]+/).*\\\.php")
 _CADDY_MATCHER = re.compile(r"(@\S+)\s+(?:\{[^}]*?)?\bpath((?:[ \t]+/\S*)+)")
 _APACHE_ROUTES = re.compile(
@@ -41,7 +41,7 @@ _CACHE_DIRECTIVE = re.compile(
     r"\b(?:proxy|fastcgi|uwsgi|scgi)_cache\s+(?!off\b)|\bCacheEnable\s|\bcache-use\s"
 )
 _AUTH_DIRECTIVE = re.compile(r"\b(?:auth_request|forward_auth)\s+(?!off\b)")
-_HIDDEN_ERROR = re.compile(r"\berror_page\s[\d\s]*\b502\s[\d\s]*=(?:[23]\d\d|\s+/\S+\.html)")
+_MASKED_502_PATTERN = re.compile(r"\berror_page\s[\d\s]*\b502\s[\d\s]*=(?:[23]\d\d|\s+/\S+\.html)")
 _FIXED_RESPONSE = re.compile(
     r"\breturn\s+(?:2\d\d|[45]\d\d\s+[^\s;])|\b(?:respond|redir|js_content|monitor-uri)\b"
     r"|_by_lua|\bErrorDocument\s|\bhttp-request\s+return\b"
@@ -58,12 +58,12 @@ class LocalProxy(NamedTuple):
     """Whether another service has to authorize requests."""
     hides_errors: bool = False
     """Whether status 502 is replaced with a success or a redirect."""
-    may_respond: bool = True
+    may_answer_directly: bool = True
     """False if the configuration names the site, and defines no fixed response for it."""
 
     def forwards(self, path: str) -> bool:
         """Return whether ``path`` has an upstream, and cannot get a fixed response instead."""
-        return not self.may_respond and bool(self.routes.get(_route_of(self.routes, path)))
+        return not self.may_answer_directly and bool(self.routes.get(_route_of(self.routes, path)))
 
 
 NO_PROXY = LocalProxy()
@@ -148,7 +148,7 @@ class _WebServer(NamedTuple):
     """A regular expression for the start of the process's command line."""
     flag: str
     """A regular expression for the flag that selects another configuration."""
-    defaults: tuple[str, ...]
+    default_config_paths: tuple[str, ...]
     sites: Callable[[str], Iterator[_Site]]
 
 
@@ -190,7 +190,7 @@ def read_local_proxy(host: str, proc: Path = Path("/proc")) -> LocalProxy:
         for server in _WEB_SERVERS:
             if re.match(server.command, command):
                 config_args = re.findall(rf" (?:{server.flag})[ =](\S+)", command)
-                for name in config_args or server.defaults:
+                for name in config_args or server.default_config_paths:
                     if (text := _read_configuration(process, name)) not in seen_configs:
                         seen_configs.add(text)
                         sites += server.sites(text)
@@ -206,8 +206,8 @@ def read_local_proxy(host: str, proc: Path = Path("/proc")) -> LocalProxy:
         routes,
         has_cache=bool(_CACHE_DIRECTIVE.search(text)),
         has_gateway=bool(_AUTH_DIRECTIVE.search(text)),
-        hides_errors=bool(_HIDDEN_ERROR.search(text)),
-        may_respond=not matching_sites or bool(_FIXED_RESPONSE.search(text)),
+        hides_errors=bool(_MASKED_502_PATTERN.search(text)),
+        may_answer_directly=not matching_sites or bool(_FIXED_RESPONSE.search(text)),
     )
 
 
@@ -224,7 +224,7 @@ def _route_of(routes: Mapping[str, str], path: str) -> str:
 
 def _literal_paths(pattern: str) -> Iterator[str]:
     """Yield the paths with which a pattern such as ``/api/*`` or ``^/(api|auth)/`` starts."""
-    if match := _LEADING_WORDS.match(pattern):
+    if match := _LITERAL_PREFIX_PATTERN.match(pattern):
         slash = "/" if pattern[match.end() :].startswith("/") else ""
         for word in (match[2] or "").split("|"):
             yield f"{match[1]}{word}{slash}".rstrip(".")

@@ -7,10 +7,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from dnslb.advice.service_checks import MYSQL_ACCOUNT, POSTGRES_POOLER_ADVICE
+from dnslb.advice.service_checks import MYSQL_LOGIN_ADVICE, POSTGRES_POOLER_ADVICE
 from dnslb.cli.init.probes.application_check import ApplicationCheck
 from dnslb.model.checks.monitor import END_OF_INPUT
-from dnslb.sources.prober.checks.diagnosis.service_detection import Sample
+from dnslb.sources.prober.checks.diagnosis.service_detection import ResponseSample
 from dnslb.sources.prober.checks.services import mqtt, mysql, postgres
 
 QUIET_INTERVAL_S = 10
@@ -50,12 +50,12 @@ class ServiceCheck:
     """The status ranges that an HTTP check accepts; empty for any 2xx."""
     application: ApplicationCheck | None = None
     """The one request of an HTTP check, and what the search for it has shown."""
-    coverage: str = ""
+    warning: str = ""
     """A warning about failures that the check misses, then after "; " what to do about it."""
-    tip: str = "The check does not detect login or storage failures"
+    limitation: str = "The check does not detect login or storage failures"
     """A limit that is usually acceptable."""
     is_usable: bool = True
-    """False if dnslb has no way to check the service. ``coverage`` then says why."""
+    """False if dnslb has no way to check the service. ``warning`` then says why."""
     is_generic: bool = False
     """Whether the check is a fallback for servers whose protocol was not detected."""
 
@@ -82,7 +82,7 @@ class ServiceCheck:
     def describe(self, port: int, port_reason: str) -> str:
         """Return what is checked, or why nothing is. ``port_reason`` says how the port was chosen."""
         if not self.is_usable:
-            return self.coverage
+            return self.warning
         interval_note = f" every {QUIET_INTERVAL_S} s" if self.slow_reason else ""
         generic_note = ", because its protocol was not detected" if self.is_generic else ""
         summary = f"checking port {port}{interval_note} {self.method}{generic_note}"
@@ -92,13 +92,13 @@ class ServiceCheck:
 CONNECT = ServiceCheck(
     "tcp",
     "by connecting",
-    coverage="Only the port is checked, so a hung server, or a failed one behind a proxy, would "
+    warning="Only the port is checked, so a hung server, or a failed one behind a proxy, would "
     f"stay in DNS; {_EXCHANGE_ADVICE}",
 )
 UNRESPONSIVE_CHECK = ServiceCheck(
     "tcp",
     "by connecting",
-    coverage="the servers accept connections but never respond, so they may be hung: restart the "
+    warning="the servers accept connections but never respond, so they may be hung: restart the "
     "service and run dnslb init again. If this is normal for the service, and it is not MySQL or "
     "MariaDB, add tcp://ADDRESS:PORT endpoints by hand",
     is_usable=False,
@@ -111,66 +111,66 @@ HALF_CLOSE_CHECK = ServiceCheck(
     "by half-closing a connection and waiting for the server to close its side",
     MAY_LOG_NOTE,
     send=END_OF_INPUT,
-    coverage="dnslb recognized no response from the service, so a failed server behind a proxy "
+    warning="dnslb recognized no response from the service, so a failed server behind a proxy "
     f"would stay in DNS; {_EXCHANGE_ADVICE}",
 )
 TLS = ServiceCheck(
     "tls",
     "with a TLS handshake",
     MAY_LOG_NOTE,
-    coverage="dnslb recognized no response inside TLS. If this is a TLS proxy, a failed service "
+    warning="dnslb recognized no response inside TLS. If this is a TLS proxy, a failed service "
     f"behind it would stay in DNS; {_EXCHANGE_ADVICE}",
 )
-DNS = ServiceCheck(
+DNS_CHECK = ServiceCheck(
     "dns",
     "with a DNS query for a random name",
     "each query can add an entry to a cache",
-    tip="To also detect a missing zone or failing recursion, write each endpoint as "
+    limitation="To also detect a missing zone or failing recursion, write each endpoint as "
     "dns://ADDRESS/NAME",
 )
 DNS_BY_NAME = ServiceCheck(
     "dns",
     "with a DNS query for this name, since the servers return SERVFAIL for unknown names",
-    coverage="A failed server behind a cache stays in DNS until the cached response expires",
+    warning="A failed server behind a cache stays in DNS until the cached response expires",
 )
-POSTGRES = ServiceCheck("postgres", "with a PostgreSQL startup message")
-POOLED_POSTGRES = replace(
-    POSTGRES,
+POSTGRES_CHECK = ServiceCheck("postgres", "with a PostgreSQL startup message")
+POOLED_POSTGRES_CHECK = replace(
+    POSTGRES_CHECK,
     slow_reason="the pooler logs each check",
-    coverage=POSTGRES_POOLER_ADVICE[0].upper() + POSTGRES_POOLER_ADVICE[1:],
+    warning=POSTGRES_POOLER_ADVICE[0].upper() + POSTGRES_POOLER_ADVICE[1:],
 )
-_MYSQL = ServiceCheck("mysql", "with a MySQL login")
-_REFUSED_MYSQL = replace(
-    _MYSQL,
-    coverage="If the login is rejected, a hung server (or a failed one behind a proxy) stays in "
-    f"DNS for up to 5 minutes; {MYSQL_ACCOUNT}",
+_MYSQL_CHECK = ServiceCheck("mysql", "with a MySQL login")
+_REFUSED_MYSQL_CHECK = replace(
+    _MYSQL_CHECK,
+    warning="If the login is rejected, a hung server (or a failed one behind a proxy) stays in "
+    f"DNS for up to 5 minutes; {MYSQL_LOGIN_ADVICE}",
 )
 _MYSQL_WITH_ERROR = replace(
-    _MYSQL,
-    coverage="The login ends with an error that an account does not resolve, such as a demand for "
+    _MYSQL_CHECK,
+    warning="The login ends with an error that an account does not resolve, such as a demand for "
     "TLS, so a hung server stays in DNS for up to 5 minutes; an exec check can log in fully",
 )
-_POOLED_MYSQL = replace(
-    _MYSQL,
-    coverage="Only the pooler (ProxySQL or MaxScale) is checked, and a hang takes up to 5 minutes "
+_POOLED_MYSQL_CHECK = replace(
+    _MYSQL_CHECK,
+    warning="Only the pooler (ProxySQL or MaxScale) is checked, and a hang takes up to 5 minutes "
     "to detect; to check the database, use an exec check that runs a query",
 )
-_TUNNELED_MYSQL = replace(
+_TUNNELED_MYSQL_CHECK = replace(
     CONNECT,
-    coverage="this is MySQL behind a TLS tunnel. dnslb cannot log in through the tunnel, and "
+    warning="this is MySQL behind a TLS tunnel. dnslb cannot log in through the tunnel, and "
     "checks without a login would make MySQL block the tunnel's host. Instead, "
     f"{EXEC_ADVICE}",
     is_usable=False,
 )
-_IMAP = ServiceCheck("imap", "by its IMAP greeting", LOGGED_NOTE)
+_IMAP_CHECK = ServiceCheck("imap", "by its IMAP greeting", LOGGED_NOTE)
 _SMTP = ServiceCheck("smtp", "by its SMTP greeting", LOGGED_NOTE)
-_SSH = ServiceCheck("ssh", "by its SSH greeting", LOGGED_NOTE)
+_SSH_CHECK = ServiceCheck("ssh", "by its SSH greeting", LOGGED_NOTE)
 SERVER_FIRST: Mapping[int, ServiceCheck] = {
-    22: _SSH,
+    22: _SSH_CHECK,
     25: _SMTP,
-    143: _IMAP,
+    143: _IMAP_CHECK,
     587: _SMTP,
-    3306: _REFUSED_MYSQL,
+    3306: _REFUSED_MYSQL_CHECK,
 }
 """The checks for well-known ports whose servers send a greeting."""
 
@@ -200,13 +200,13 @@ class Request(NamedTuple):
         return replace(self.check, scheme="tcp", send=self.text, expect_text=expected)
 
 
-PING = Request(
+PING_REQUEST = Request(
     "PING\r\n",
     re.compile(rb"(\+PONG)|-(?:NOAUTH|NOPERM|LOADING|DENIED|MASTERDOWN|BUSY)"),
     ServiceCheck(
         "redis",
         "with a Redis PING",
-        tip="The check does not detect a wrong replication role, unless you set role",
+        limitation="The check does not detect a wrong replication role, unless you set role",
     ),
     (6379, 26379),  # 26379 is Redis Sentinel
     (6380,),
@@ -228,11 +228,11 @@ DNS_OVER_TCP = Request(
     tls_ports=(853,),
 )
 REQUESTS = (
-    PING,  # first, so that Redis never receives another request
+    PING_REQUEST,  # first, so that Redis never receives another request
     Request(
-        postgres.STARTUP.decode(),
+        postgres.STARTUP_MESSAGE.decode(),
         re.compile(rb"[RE]\0\0"),
-        POSTGRES,
+        POSTGRES_CHECK,
         (5432, 6432),  # 6432 is PgBouncer
     ),
     Request(
@@ -254,15 +254,15 @@ REQUESTS = (
     VERSION,
 )
 """The requests in the order in which they are tried."""
-ANY_RESPONSE = ServiceCheck(
+ANY_RESPONSE_CHECK = ServiceCheck(
     "tcp",
     "with a generic request",
     MAY_LOG_NOTE,
     VERSION.text,
-    coverage="Any response counts as healthy; for a web server, use http:// or https:// endpoints",
+    warning="Any response counts as healthy; for a web server, use http:// or https:// endpoints",
     is_generic=True,
 )
-HTTP = ServiceCheck("http", "over HTTP", MAY_LOG_NOTE, path="/", tip="")
+HTTP_CHECK = ServiceCheck("http", "over HTTP", MAY_LOG_NOTE, path="/", limitation="")
 TLS_PORTS = frozenset({443, 465, 993, 995, 5061, 5671}.union(*(r.tls_ports for r in REQUESTS)))
 _FIRST_WORD = re.compile(rb'2\d\d\b|\* OK|\+OK|["<@?]{0,2}[A-Za-z]{2,20}')
 
@@ -270,38 +270,38 @@ _FIRST_WORD = re.compile(rb'2\d\d\b|\* OK|\+OK|["<@?]{0,2}[A-Za-z]{2,20}')
 def check_for_port(port: int) -> ServiceCheck:
     """Return the check for a port that has not been probed."""
     if port == DNS_PORT:
-        return DNS
+        return DNS_CHECK
     for request in REQUESTS:
         if port in request.ports:
             return request.check
     return SERVER_FIRST.get(port, CONNECT)
 
 
-def check_for_greeting(sample: Sample, port: int, *, is_tls: bool) -> ServiceCheck | None:
+def check_for_greeting(sample: ResponseSample, port: int, *, is_tls: bool) -> ServiceCheck | None:
     """Return the check for a server that speaks first; None if its greeting has no fixed text."""
     greeting = sample.data
     if mysql.is_greeting(greeting):
-        return _TUNNELED_MYSQL if is_tls else _check_for_mysql(sample)
+        return _TUNNELED_MYSQL_CHECK if is_tls else _check_for_mysql(sample)
     coverage = _MAIL_PROXY_WARNING if _PROXY_GREETING.match(greeting) else ""
     if not is_tls:
         if greeting.startswith(b"SSH-"):
-            return _SSH
+            return _SSH_CHECK
         if greeting.startswith(b"* OK"):
-            return replace(_IMAP, coverage=coverage)
+            return replace(_IMAP_CHECK, warning=coverage)
         if greeting.startswith(b"220") and (b"SMTP" in greeting or SERVER_FIRST.get(port) is _SMTP):
-            return replace(_SMTP, coverage=coverage)
+            return replace(_SMTP, warning=coverage)
     if match := _FIRST_WORD.match(greeting):
         check = ServiceCheck("tcp", "by its greeting", MAY_LOG_NOTE, expect_text=match[0].decode())
-        return replace(check, coverage=coverage)
+        return replace(check, warning=coverage)
     return None
 
 
-def _check_for_mysql(sample: Sample) -> ServiceCheck:
+def _check_for_mysql(sample: ResponseSample) -> ServiceCheck:
     if re.search(rb"(?i)proxysql|maxscale", sample.data + sample.login_error):
-        return _POOLED_MYSQL
+        return _POOLED_MYSQL_CHECK
     if sample.login is None or sample.login == mysql.LOGIN_REFUSED_RESULT:
-        return _REFUSED_MYSQL
+        return _REFUSED_MYSQL_CHECK
     if sample.login.reason.kind == "service-error":
         return _MYSQL_WITH_ERROR
     # If no account may connect from this host, MySQL sends an error instead of its greeting.
-    return replace(_MYSQL, slow_reason=LOGGED_NOTE) if sample.login_error else _MYSQL
+    return replace(_MYSQL_CHECK, slow_reason=LOGGED_NOTE) if sample.login_error else _MYSQL_CHECK

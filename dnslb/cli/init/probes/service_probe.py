@@ -14,21 +14,21 @@ from dataclasses import dataclass, field, replace
 from dnslb.cli.init.probes import service_check_presets as catalog
 from dnslb.cli.init.probes.service_check_presets import (
     CONNECT,
-    DNS,
+    DNS_CHECK,
     DNS_PORT,
     Request,
     ServiceCheck,
 )
 from dnslb.cli.init.probes.web_probe import WebProber
 from dnslb.model.balancers.auto_checks import ANY_RESPONSE, AutoCheck
-from dnslb.model.balancers.endpoint_input_parsing import read_url
+from dnslb.model.balancers.endpoint_input_parsing import normalize_url
 from dnslb.model.checks.http_options import HttpOptions
 from dnslb.model.checks.monitor import HTTP_PORTS, Monitor
-from dnslb.model.checks.service_protocols import service_named
+from dnslb.model.checks.service_protocols import service_for_scheme
 from dnslb.net.concurrency import gather
 from dnslb.sources.prober.checks import dns
 from dnslb.sources.prober.checks.diagnosis.service_detection import (
-    Sample,
+    ResponseSample,
     query_server,
     sample_response,
 )
@@ -64,7 +64,7 @@ async def choose_check(
     if path and check.is_usable:
         reason = f"{path} cannot be checked, because dnslb got no HTTP response on port {port}"
         return replace(
-            check, coverage=". ".join(filter(None, (reason, check.coverage))), is_usable=False
+            check, warning=". ".join(filter(None, (reason, check.warning))), is_usable=False
         )
     return check
 
@@ -89,7 +89,7 @@ async def _detect_protocol(servers: _Servers) -> ServiceCheck:
             f"no server accepts TCP connections on port {port}; start the service and run "
             f"dnslb init again. {catalog.UDP_ADVICE}"
         )
-        return await servers.find_dns() or replace(CONNECT, coverage=coverage, is_usable=False)
+        return await servers.find_dns() or replace(CONNECT, warning=coverage, is_usable=False)
     if check := await servers.find_by_greeting(greetings):
         return check
     if port in catalog.SERVER_FIRST:
@@ -101,7 +101,7 @@ async def _detect_protocol(servers: _Servers) -> ServiceCheck:
 
 async def responds_to_dns(addresses: Sequence[str]) -> bool:
     """Return whether any of the addresses is that of a name server."""
-    results = await _Servers("", addresses[:SERVERS_MAX], DNS_PORT).run(DNS)
+    results = await _Servers("", addresses[:SERVERS_MAX], DNS_PORT).run(DNS_CHECK)
     return SUCCESS in results or dns.SERVER_FAILURE in results
 
 
@@ -116,11 +116,11 @@ async def _check_for_silent_servers(servers: _Servers) -> ServiceCheck:
     if cert_errors := list(filter(_is_certificate_error, handshakes)):
         tcp_check = await servers.confirm(catalog.HALF_CLOSE_CHECK) or CONNECT
         coverage = (
-            f"{tcp_check.coverage.partition('; ')[0]}. The TLS handshake failed "
+            f"{tcp_check.warning.partition('; ')[0]}. The TLS handshake failed "
             f"({cert_errors[0].message}); to check the service inside TLS, use tls:// and set ca, "
             "server-name, and send or expect-text"
         )
-        return replace(tcp_check, coverage=coverage, slow_reason=catalog.MAY_LOG_NOTE)
+        return replace(tcp_check, warning=coverage, slow_reason=catalog.MAY_LOG_NOTE)
     if SUCCESS in handshakes:
         for_port = [r for r in catalog.REQUESTS if servers.port in r.ports + r.tls_ports]
         return (
@@ -154,12 +154,12 @@ class _Servers:
     trust_store: TrustStore = field(default_factory=TrustStore)
 
     async def find_dns(self) -> ServiceCheck | None:
-        results = await self.run(DNS)
+        results = await self.run(DNS_CHECK)
         if dns.SERVER_FAILURE in results and SUCCESS not in results:
             return await self.confirm(replace(catalog.DNS_BY_NAME, path=f"/{self.name}"))
-        return DNS if SUCCESS in results else None
+        return DNS_CHECK if SUCCESS in results else None
 
-    async def find_by_greeting(self, samples: Sequence[Sample]) -> ServiceCheck | None:
+    async def find_by_greeting(self, samples: Sequence[ResponseSample]) -> ServiceCheck | None:
         """Return the check for the servers' greetings; None if they have no text in common."""
         found = (catalog.check_for_greeting(s, self.port, is_tls=self.is_tls) for s in samples)
         checks = list(filter(None, found))
@@ -173,7 +173,7 @@ class _Servers:
             samples = await self.sample(request.text, RESPONSE_S)
             for sample in samples:
                 if check := request.check_for(sample.data, is_tls=self.is_tls):
-                    return await self._refine(check, request)
+                    return await self._refine_check(check, request)
                 # Send Host only to a server that has responded in HTTP: Redis logs it as an attack.
                 if _HTTP_STATUS.match(sample.data):
                     return self._http_check()
@@ -191,31 +191,31 @@ class _Servers:
         # A web server may ignore a malformed request, or reject it without a status line.
         if await self._responds_to_http():
             return self._http_check()
-        return await self.confirm(catalog.ANY_RESPONSE)
+        return await self.confirm(catalog.ANY_RESPONSE_CHECK)
 
     async def _responds_to_http(self) -> bool:
         samples = await self.sample(_HTTP_PROBE, RESPONSE_S)
         return any(_HTTP_STATUS.match(sample.data) for sample in samples)
 
-    async def _refine(self, check: ServiceCheck, request: Request) -> ServiceCheck:
+    async def _refine_check(self, check: ServiceCheck, request: Request) -> ServiceCheck:
         """Return the check for a recognized protocol, given what else the servers reveal."""
-        if check is catalog.POSTGRES:
+        if check is catalog.POSTGRES_CHECK:
             monitors = self._monitors(CONNECT)
             if any(
                 await gather(monitors, lambda m: query_server(m, postgres.is_pooler, TIMEOUT_S))
             ):
-                return catalog.POOLED_POSTGRES
+                return catalog.POOLED_POSTGRES_CHECK
             password_probe = postgres.requires_password
             if False in await gather(
                 monitors, lambda m: query_server(m, password_probe, TIMEOUT_S)
             ):
                 return replace(check, slow_reason=catalog.LOGGED_NOTE)
-        elif request.check is catalog.POSTGRES:
+        elif request.check is catalog.POSTGRES_CHECK:
             coverage = (
                 "The port expects TLS, inside which dnslb does not detect a pooler such as "
                 "PgBouncer. If there is one, only the pooler is checked"
             )
-            check = replace(check, coverage=coverage)
+            check = replace(check, warning=coverage)
         elif request is catalog.DNS_OVER_TCP and not self.is_tls:
             return await self.find_dns() or check  # DNS over TCP: clients mostly use UDP
         return self.adapt_to_tls(check)
@@ -225,7 +225,7 @@ class _Servers:
         host = f"www{self.name[1:]}" if self.name.startswith("*.") else self.name
         host += f":{self.port}" if self.port != HTTP_PORTS[scheme] else ""
         return replace(
-            catalog.HTTP, scheme=scheme, method=f"over {scheme.upper()}", host_header=host
+            catalog.HTTP_CHECK, scheme=scheme, method=f"over {scheme.upper()}", host_header=host
         )
 
     async def find_application(
@@ -254,7 +254,7 @@ class _Servers:
         reason = f"GET {check.path} fails on every server ({results[0].message})"
         return replace(
             check,
-            coverage=f"{reason}; give a path that works, as in {self.name}:{self.port}/PATH",
+            warning=f"{reason}; give a path that works, as in {self.name}:{self.port}/PATH",
             is_usable=False,
         )
 
@@ -279,7 +279,7 @@ class _Servers:
         context = CheckContext(self.trust_store, (self.name,))
         return await gather(self._monitors(check), lambda monitor: check_once(monitor, context))
 
-    async def sample(self, request: str, wait_s: float) -> list[Sample]:
+    async def sample(self, request: str, wait_s: float) -> list[ResponseSample]:
         """Send ``request``, and return the first data from each server that is reachable."""
         trust_store = self.trust_store if self.is_tls else None
         samples = await gather(
@@ -291,9 +291,9 @@ class _Servers:
     def _monitors(self, check: ServiceCheck) -> list[Monitor]:
         return [
             Monitor.from_url(
-                read_url(check.url(address, self.port)),
+                normalize_url(check.url(address, self.port)),
                 timeout_s=TIMEOUT_S,
-                service=service_named(check.scheme),
+                service=service_for_scheme(check.scheme),
                 host_header=check.host_header or None,
                 send=check.send,
                 expect_text=check.expect_text,

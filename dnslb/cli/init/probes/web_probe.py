@@ -19,9 +19,9 @@ from dnslb.cli.init.probes.application_check import (
 from dnslb.cli.init.probes.proxied_paths import read_local_proxy
 from dnslb.model.balancers.auto_checks import (
     DEFAULT_PAGE_PATTERN,
-    LIVING,
     NO_SITE,
     PAGE,
+    UP_RANGES,
     AutoCheck,
     DetectionResult,
     detect_check,
@@ -65,14 +65,14 @@ COMMON_PORTS = (5432, 3306, 6379, 5672, 1883, 8883, 389, 636, 993, 25, 143, 587)
 NONEXISTENT_HOST = "dnslb-asks-for-nobody.invalid"
 """A host name that no server can legitimately serve (RFC 6761 6.4)."""
 
-_FIRST_PAGE = re.compile(DEFAULT_PAGE_PATTERN.encode())
+_DEFAULT_PAGE_REGEX = re.compile(DEFAULT_PAGE_PATTERN.encode())
 
 
 @dataclass(frozen=True, slots=True)
 class WebProbeResult:
     """The result of probing the servers of one name."""
 
-    seen: tuple[DetectionResult, ...]
+    results: tuple[DetectionResult, ...]
     auto_check: AutoCheck | None
     """The auto-detected check; None if no server responded."""
     lost: tuple[str, ...] = ()
@@ -84,7 +84,7 @@ class WebProbeResult:
     proxy_protocol: ProxyVersion = ""
     """The version of the PROXY protocol that the servers expect, if any."""
     path: str = ""
-    """The path that ``seen`` refers to, if the search replaced a front page that does not work."""
+    """The path that ``results`` refers to, if the search replaced a front page that does not work."""
 
     @property
     def keys(self) -> dict[str, object]:
@@ -93,8 +93,8 @@ class WebProbeResult:
         return keys | ({"proxy-protocol": True} if self.proxy_protocol else {})
 
     def without_servers(self, servers: Collection[str]) -> WebProbeResult:
-        detections = tuple(result for result in self.seen if result.host not in servers)
-        return replace(self, seen=detections, lost=())
+        detections = tuple(result for result in self.results if result.host not in servers)
+        return replace(self, results=detections, lost=())
 
 
 class WebProber:
@@ -120,15 +120,15 @@ class WebProber:
         result = await self._probe_servers(servers, path)
         # Without the header, nginx and HAProxy close the connection, and Caddy may return 400.
         rejections = [
-            item for item in result.seen if item.problem == HUNG_UP.reason or item.status == 400
+            item for item in result.results if item.problem == HUNG_UP.reason or item.status == 400
         ]
-        if result.auto_check is None and rejections and await self._expect_proxy(servers):
+        if result.auto_check is None and rejections and await self._expects_proxy_header(servers):
             proxied = [replace(s, monitor=replace(s.monitor, proxy_protocol="v2")) for s in servers]
             if (retry_result := await self._probe_servers(proxied, path)).auto_check is not None:
                 return replace(retry_result, proxy_protocol="v2")
         return result
 
-    async def _expect_proxy(self, servers: Sequence[Endpoint]) -> bool:
+    async def _expects_proxy_header(self, servers: Sequence[Endpoint]) -> bool:
         """Return whether any server responds to a request that has a PROXY protocol header."""
 
         async def probe_server(server: Endpoint) -> bool:
@@ -175,7 +175,7 @@ class WebProber:
         assumed_check = AutoCheck(protocol, HTTP_PORTS[protocol])
         application = await self._search(servers[0].monitor, assumed_check, hosts, path)
         path = application.health.path if application.health else path or "/"
-        expect = application.expected_statuses or LIVING
+        expect = application.expected_statuses or UP_RANGES
         retry_results = await self._detect(
             [replace(s, monitor=replace(s.monitor, path=path, expect=expect)) for s in servers]
         )
@@ -245,7 +245,7 @@ class WebProber:
             async with self._server_locks[address], self._limiter:
                 return await client.send(request, s_max=REQUEST_S_MAX, bytes_max=bytes_max)
         except ResponseTooLarge as failure:
-            return failure.partial or "error"
+            return failure.response or "error"
         except HttpFailure as failure:
             return "timeout" if isinstance(failure, ResponseTimeout) else "error"
         finally:
@@ -264,7 +264,7 @@ class WebProber:
         If all servers ignore the Host header, they may simply host a single site. In that case only
         a web server's stock welcome page counts.
         """
-        healthy = {r.host for r in seen if r.protocol == check.protocol and r.shows_page}
+        healthy = {r.host for r in seen if r.protocol == check.protocol and r.serves_page}
         pages: dict[str, bytes | None] = {}
 
         async def fetch_page(monitor: Monitor) -> None:
@@ -276,7 +276,7 @@ class WebProber:
                     nursery.start_soon(fetch_page, endpoints_of(server, check)[0].monitor)
         same = {host: page for host, page in pages.items() if page is not None}
         if len(same) == len(pages):
-            same = {host: page for host, page in same.items() if _FIRST_PAGE.search(page)}
+            same = {host: page for host, page in same.items() if _DEFAULT_PAGE_REGEX.search(page)}
         no_site_hosts = {
             r.host for r in seen if r.protocol == check.protocol and r.problem == NO_SITE
         }

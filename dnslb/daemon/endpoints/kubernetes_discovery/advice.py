@@ -45,7 +45,7 @@ def request_problem(url: str, source: KubernetesSource, error: KubernetesError) 
 def _step(source: KubernetesSource, error: KubernetesError) -> str:
     match error:
         case KubernetesRefusal(status=403):
-            return _permission_step(source)
+            return _permission_advice(source)
         case KubernetesRefusal(status=401):
             return (
                 "the API server rejects the token or client certificate, so renew it; dnslb "
@@ -70,7 +70,7 @@ def _step(source: KubernetesSource, error: KubernetesError) -> str:
             return "check the API server, the network path to it, and TLS"
 
 
-def _permission_step(source: KubernetesSource) -> str:
+def _permission_advice(source: KubernetesSource) -> str:
     resource = f"{source.resource}.{RESOURCES[source.resource].group}".removesuffix(".")
     rule = f"--verb=list,watch --resource={resource}"
     if source.name:

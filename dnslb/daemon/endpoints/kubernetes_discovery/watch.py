@@ -59,14 +59,14 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("dnslb.daemon.discovery")
 
-BACKOFF = Backoff(first_s=0.25, max_s=15.0)
+BACKOFF = Backoff(initial_s=0.25, max_s=15.0)
 _RETRY_AFTER_S_MAX = 60.0
 _REQUEST_S_MAX = 2 * CALL_S_MAX
 """The time limit of a request, including a credential plugin."""
 _READ_ONCE_S_MAX = 60.0
-_REPEATS_MAX = 10
+_THROTTLE_RETRIES_MAX = 10
 """How often a throttled request is repeated before the list starts again."""
-_QUIET_REPEATS_MAX = 2
+_RETRIES_BEFORE_ALERT = 2
 """How often it is repeated before an alert is raised."""
 _PAGES_MAX = 1000
 _SHORT_WATCHES_MAX = 3
@@ -107,7 +107,7 @@ class ObjectWatch(Generic[V]):
         self._is_late = False
         # The number of attempts since a watch last stayed open; 0 while one does.
         self._attempts = 1
-        self._short_watches = 0
+        self._short_watch_count = 0
 
     @property
     def current_objects(self) -> dict[str, V] | None:
@@ -198,11 +198,11 @@ class ObjectWatch(Generic[V]):
 
     async def _send(self, request: SourceRequest, send: Callable[[], Awaitable[T]]) -> T:
         """Send a request, and repeat it while the API server throttles it."""
-        for retry_count in range(_REPEATS_MAX):
+        for retry_count in range(_THROTTLE_RETRIES_MAX):
             try:
                 return await _with_timeout(request, send)
             except KubernetesThrottled as error:
-                if retry_count >= _QUIET_REPEATS_MAX:
+                if retry_count >= _RETRIES_BEFORE_ALERT:
                     self._fail(error)
                 await trio.sleep(
                     max(_retry_after_s(error), BACKOFF.delay_s(retry_count + 1, random.random()))
@@ -215,12 +215,12 @@ class ObjectWatch(Generic[V]):
             stream = await self._open_watch(version)
         except VersionExpired:
             return ""
-        if self._short_watches < _SHORT_WATCHES_MAX:
+        if self._short_watch_count < _SHORT_WATCHES_MAX:
             self._set_failure(None)
-        self._short_watches += 1
+        self._short_watch_count += 1
         failure = None
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._note_lasting_watch)
+            nursery.start_soon(self._mark_watch_healthy)
             try:
                 version = await self._apply_events(stream, version)
             except KubernetesError as error:
@@ -232,7 +232,7 @@ class ObjectWatch(Generic[V]):
         # fails too and raises the alert.
         if failure is not None and not is_transient(failure):
             raise failure
-        if self._short_watches >= _SHORT_WATCHES_MAX:
+        if self._short_watch_count >= _SHORT_WATCHES_MAX:
             request = SourceRequest("watch", self.source)
             raise _ShortWatchesError(
                 f"Endpoint changes are detected late, because the {request} "
@@ -252,15 +252,15 @@ class ObjectWatch(Generic[V]):
                 return version
             event, raw = request.decode_event(line)
             metadata, value = self._decode_object(request, raw)
-            self._apply(event, metadata.key, value)
+            self._apply_event(event, metadata.key, value)
             version = metadata.resource_version
 
-    async def _note_lasting_watch(self) -> None:
+    async def _mark_watch_healthy(self) -> None:
         await trio.sleep(HEALTHY_WATCH_S_MIN)
-        self._attempts = self._short_watches = 0
+        self._attempts = self._short_watch_count = 0
         self._set_failure(None)
 
-    def _apply(self, event: str, key: str, value: V) -> None:
+    def _apply_event(self, event: str, key: str, value: V) -> None:
         assert self.objects is not None
         if event == "DELETED":
             self.objects.pop(key, None)

@@ -36,13 +36,13 @@ def _override_alerts(view: LoadBalancerView, settings: Settings) -> Iterator[Sta
         )
         step = "before you stop a drained server, repair or add another endpoint"
         yield StatusAlert.new("warning", Kind.DRAIN_IGNORED, view.name, text, step)
-    for first in view.returned[:1]:
+    for first in view.stale_overrides[:1]:
         endpoint_text = "an earlier endpoint" if first.endpoint == first.target else first.endpoint
         text = (
             f"{view.name}: {first.target} may now be another server, but is still "
             f"{explanations.describe_override(first)}; that override was set for {endpoint_text}"
         )
-        if other_targets := [entry.target for entry in view.returned[1:]]:
+        if other_targets := [entry.target for entry in view.stale_overrides[1:]]:
             text += f"; the same applies to {join_limited(other_targets, 3)}"
         step = (
             f"if it is the same server, repeat the {first.kind} of {first.target}; otherwise run "

@@ -63,7 +63,7 @@ def held_change_alerts(held_changes: Iterable[HeldChange], settings: Settings) -
     failbacks: dict[str, set[str]] = {}
     for held_change in held_changes:
         id_, change = held_change.id, held_change.change
-        facts = AlertFacts(held=(id_,), shown_subject=held_change.lb)
+        facts = AlertFacts(held_ids=(id_,), shown_subject=held_change.lb)
         if held_change.dropped_by is not None:
             text = (
                 f"{held_change.dropped_by} rejected change {id_} to {change.key}, which would have "
@@ -96,7 +96,7 @@ def held_change_alerts(held_changes: Iterable[HeldChange], settings: Settings) -
     for subject, addresses in failbacks.items():
         text = f"{subject}: {describe_pending_failback(sorted(addresses))}"
         step = legacy_text.approve_step([subject], f"or dnslbctl drop {subject} to reject it")
-        facts = AlertFacts(held=(subject,))
+        facts = AlertFacts(held_ids=(subject,))
         alerts.append(StatusAlert.new("warning", Kind.HELD_RETURN, subject, text, step, facts))
     return alerts
 
@@ -243,12 +243,12 @@ def problem_alert(problem: reasons.Problem) -> StatusAlert:
                 f"find and stop the other writer, then {advice}; if both must keep running, remove "
                 "the name from one of them"
             )
-        case reasons.WouldEmpty(key):
+        case reasons.WouldEmptyName(key):
             kind, subject, step = Kind.WOULD_EMPTY, str(key), f"dnslbctl why {key.name}"
             text = (
                 f"dnslb did not update {key}, because that would leave the name without any address"
             )
-        case reasons.NotDeleted(key, actual):
+        case reasons.SkippedDeletion(key, actual):
             kind, subject = Kind.DRIFT, str(key)
             text = (
                 f"{key} was not deleted, because it was changed outside dnslb "

@@ -40,7 +40,7 @@ Older outages appear only as the alerts of the load balancers that they affect.
 """
 _by_first_failure = attrgetter("first_mono")
 
-_KEPT_BY_RULE: Mapping[str, DnsStatus] = {
+_DNS_STATUS_BY_RULE: Mapping[str, DnsStatus] = {
     "keep": "all-down",
     "all": "all-down",
     "min-published": "min-published",
@@ -176,7 +176,7 @@ class OutageGrouper:
         newest = [*islice(reversed(self._outages), _OUTAGE_ALERTS_MAX)]
         outage_alerts = [
             build_outage_alert(
-                self._as_reported(outage),
+                self._reported_outage(outage),
                 withdrawals.get(outage, _NOTHING_HELD),
                 self._views,
                 self._endpoint_count,
@@ -218,7 +218,7 @@ class OutageGrouper:
         """Return the outage's names that are down and also have failures in other outages."""
         return [n for n in outage.down if len(outage.names[n]) < len(self._failed_addresses[n])]
 
-    def _as_reported(self, outage: Outage) -> Outage:
+    def _reported_outage(self, outage: Outage) -> Outage:
         """Return the failures that an outage's alert describes.
 
         Only the newest outage of a name reports that it is down, and then includes the name's
@@ -248,8 +248,8 @@ class OutageGrouper:
             case Kind.HELD_WITHDRAWAL:
                 change = held.get(alert.subject)
                 return change and self._newest_outage(change.lb, change.addresses)
-            case Kind.FAILOVER_BLOCKED if alert.facts and alert.facts.held:
-                change = held.get(alert.facts.held[0])
+            case Kind.FAILOVER_BLOCKED if alert.facts and alert.facts.held_ids:
+                change = held.get(alert.facts.held_ids[0])
                 if change is not None and change.kind == "withdrawal":
                     return self._newest_outage(change.lb, change.addresses)
         return None
@@ -323,6 +323,6 @@ def _dns_status(
         if failure.address in unconfirmed_addresses or failure.is_unconfirmed:
             return "unconfirmed"
         return "withdrawn" if was_published else "absent"
-    if view.rule in _KEPT_BY_RULE and failure.address in view.desired:
-        return _KEPT_BY_RULE[view.rule]
+    if view.rule in _DNS_STATUS_BY_RULE and failure.address in view.desired:
+        return _DNS_STATUS_BY_RULE[view.rule]
     return "published"

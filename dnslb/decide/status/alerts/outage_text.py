@@ -343,7 +343,7 @@ def _next_step(outage: Outage, withdrawals: HeldWithdrawals) -> tuple[str, Alert
         return (
             f"{step}; {more} more held {'change also needs' if more == 1 else 'changes also need'} "
             "a decision"
-        ) if more > 0 else step, AlertFacts(held=tuple(ids), is_only_held=not outage.down)
+        ) if more > 0 else step, AlertFacts(held_ids=tuple(ids), is_only_held=not outage.down)
     names = [*(outage.down or outage.names)]
     if len(names) == 1:
         return f"dnslbctl why {names[0]}", AlertFacts(name=names[0])

@@ -48,7 +48,7 @@ class LogCompaction:
         assert term is not None
         configuration_index, configuration = self._log.configuration_at(index)
         snapshot = RaftSnapshot(index, term, configuration, configuration_index, b"")
-        return SnapshotDraft(snapshot, self._context.machine.save())
+        return SnapshotDraft(snapshot, self._context.state_machine.save())
 
     def store(self, draft: SnapshotDraft, state: bytes) -> None:
         """Compact the log with the encoded ``state``, unless the draft is outdated by now."""

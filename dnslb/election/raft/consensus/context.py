@@ -50,7 +50,7 @@ class MemberContext:
 
     id: str
     log: RaftLog
-    machine: StateMachine
+    state_machine: StateMachine
     settings: RaftSettings
     now: Now
     """The time of the event that is being handled, or of the last one."""

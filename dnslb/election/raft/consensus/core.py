@@ -56,7 +56,7 @@ from dnslb.errors import CommandRefused, StoreError
 from dnslb.model.current_time import Now
 from dnslb.model.election.cluster import Role
 
-TURNS_MAX = 8
+APPLY_ROUNDS_MAX = 8
 """The limit on rounds of applying and announcing entries within one event."""
 
 
@@ -401,7 +401,7 @@ class RaftMember:
         """Run the Raft timers that are due, and send new entries to the followers until none are
         left to announce.
         """
-        for _ in range(TURNS_MAX):
+        for _ in range(APPLY_ROUNDS_MAX):
             self._engine.tick()
             if not self._engine.is_leader or self.replication.is_announced():
                 break
@@ -460,7 +460,7 @@ class RaftMember:
                 f"{peer} and {self.leader} are both the leader of term {call.term}"
             )
         self._engine.on_append_entries(peer, call.term)
-        self.elections.heard_from_leader()
+        self.elections.record_leader_contact()
         # Record the leader's lease before acknowledging it, so that any later leader waits for it
         # to expire. Its duration is stored on disk, because after a restart a member must wait out
         # the longest lease that it may have acknowledged.

@@ -73,7 +73,7 @@ class Elections:
     def election_timeout_s(self) -> float:
         return self._rng.uniform(self._timings.election_s_min, self._timings.election_s_max)
 
-    def heard_from_leader(self) -> None:
+    def record_leader_contact(self) -> None:
         """Abandon our own pre-vote, and reject those of others for a while."""
         now = self.last_contact_at = self._context.now.mono
         self._trusts_leader_until = now + LEADER_STICKINESS * self._timings.election_s_min

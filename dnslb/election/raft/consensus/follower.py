@@ -113,7 +113,7 @@ class Follower:
         return None
 
     def _install_snapshot(self, call: InstallSnapshot, state: bytes) -> None:
-        self._context.machine.load(state)
+        self._context.state_machine.load(state)
         self._log.install_snapshot(
             RaftSnapshot(
                 call.index, call.index_term, call.configuration, call.configuration_index, state

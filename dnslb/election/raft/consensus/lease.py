@@ -36,7 +36,7 @@ PROMISE_S_MAX = promise_s(LEASE_S_MAX)
 
 @dataclass(frozen=True, slots=True)
 class RaftTimings:
-    """Raft's election, heartbeat and lease timing. Users choose one of `PROFILES`.
+    """Raft's election, heartbeat and lease timing. Users choose one of `TIMING_PROFILES`.
 
     Raises `InvalidValue` for combinations under which a lease could not be sustained.
     """
@@ -86,9 +86,9 @@ class RaftTimings:
             )
 
 
-LAN = RaftTimings(election_s_min=0.4, election_s_max=0.8, heartbeat_s=0.1, lease_s=0.4)
-WAN = RaftTimings(election_s_min=1.0, election_s_max=2.0, heartbeat_s=0.25, lease_s=1.0)
-PROFILES = {"lan": LAN, "wan": WAN}
+LAN_TIMINGS = RaftTimings(election_s_min=0.4, election_s_max=0.8, heartbeat_s=0.1, lease_s=0.4)
+WAN_TIMINGS = RaftTimings(election_s_min=1.0, election_s_max=2.0, heartbeat_s=0.25, lease_s=1.0)
+TIMING_PROFILES = {"lan": LAN_TIMINGS, "wan": WAN_TIMINGS}
 
 
 ROUNDS_MAX = 256

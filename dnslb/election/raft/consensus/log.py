@@ -349,16 +349,16 @@ class RaftLog:
         self.hard_state = stored_member.hard_state
         self.snapshot = stored_member.snapshot
         self._entries = list(stored_member.entries or (FIRST_ENTRY,))
-        self._durable_first = self._entries[0].position
-        self._durable_last = self.last if stored_member.entries else 0
-        self._rewrite_from = self._durable_last + 1
+        self._durable_first_index = self._entries[0].position
+        self._durable_last_index = self.last if stored_member.entries else 0
+        self._rewrite_from = self._durable_last_index + 1
         self._durable_hard_state = self._old_hard_state = stored_member.hard_state
         self._new_snapshot: RaftSnapshot | None = None
         # The current run id of this process (see `handshake`), or "" before the first.
         self.run = ""
         self._new_runs: list[str] = []
-        self._accepted = dict(stored_member.accepted_runs)
-        self._newly_accepted: dict[str, AcceptedRun] = {}
+        self._peer_runs = dict(stored_member.accepted_runs)
+        self._new_peer_runs: dict[str, AcceptedRun] = {}
         self._changes: list[tuple[int, RaftConfiguration]] = []
         self._read_changes(self._entries)
 
@@ -511,7 +511,7 @@ class RaftLog:
 
     def accepted_run(self, member_id: str) -> str:
         """Return the last run id accepted from a current member, or "" if there is none."""
-        member, accepted_run = self.configuration.find(member_id), self._accepted.get(member_id)
+        member, accepted_run = self.configuration.find(member_id), self._peer_runs.get(member_id)
         if member is None or accepted_run is None or accepted_run.incarnation != member.incarnation:
             return ""
         return accepted_run.run
@@ -525,8 +525,8 @@ class RaftLog:
         member = self.configuration.find(member_id)
         if member is None or member.incarnation != accepted_run.incarnation:
             return
-        if self._accepted.get(member_id) != accepted_run:
-            self._accepted[member_id] = self._newly_accepted[member_id] = accepted_run
+        if self._peer_runs.get(member_id) != accepted_run:
+            self._peer_runs[member_id] = self._new_peer_runs[member_id] = accepted_run
 
     # ------------------------------------------------------------------------------ snapshots
 
@@ -579,10 +579,10 @@ class RaftLog:
     def is_dirty(self) -> bool:
         return (
             self._has_new_hard_state()
-            or self._rewrite_from <= max(self.last, self._durable_last)
-            or self.first != self._durable_first
+            or self._rewrite_from <= max(self.last, self._durable_last_index)
+            or self.first != self._durable_first_index
             or self._new_snapshot is not None
-            or bool(self._new_runs or self._newly_accepted)
+            or bool(self._new_runs or self._new_peer_runs)
         )
 
     def _has_new_hard_state(self) -> bool:
@@ -607,14 +607,14 @@ class RaftLog:
             hard_state=self.hard_state if self.hard_state != self._durable_hard_state else None,
             snapshot=self._new_snapshot,
             run_ids=tuple(self._new_runs),
-            accepted_runs=self._newly_accepted,
+            accepted_runs=self._new_peer_runs,
         )
         self._store.commit(batch)
-        self._durable_first, self._durable_last = self.first, self.last
+        self._durable_first_index, self._durable_last_index = self.first, self.last
         self._durable_hard_state = self._old_hard_state = self.hard_state
         self._rewrite_from = self.last + 1
         self._new_snapshot = None
-        self._new_runs, self._newly_accepted = [], {}
+        self._new_runs, self._new_peer_runs = [], {}
 
     def close(self) -> None:
         self._store.close()

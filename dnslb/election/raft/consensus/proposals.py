@@ -88,7 +88,7 @@ class Proposals:
                 "this member."
             )
         try:
-            return self._context.machine.apply(entry.position, entry.command[2:])
+            return self._context.state_machine.apply(entry.position, entry.command[2:])
         except Exception as e:  # noqa: BLE001 (whatever it is, it may not stop the log)
             return e
 

@@ -16,9 +16,9 @@ from typing import Any, Protocol
 
 # ruff: noqa: E402
 # pysyncobj's encryption belongs to its unused network code, and would load `cryptography` (6 MB).
-_no_encryption = ModuleType("pysyncobj.encryptor")
-vars(_no_encryption).update(HAS_CRYPTO=False, getEncryptor=None)
-sys.modules.setdefault(_no_encryption.__name__, _no_encryption)
+_encryptor_stub = ModuleType("pysyncobj.encryptor")
+vars(_encryptor_stub).update(HAS_CRYPTO=False, getEncryptor=None)
+sys.modules.setdefault(_encryptor_stub.__name__, _encryptor_stub)
 
 from pysyncobj import syncobj
 from pysyncobj.config import SyncObjConf

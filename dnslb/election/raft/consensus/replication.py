@@ -32,7 +32,7 @@ class _FollowerProgress:
     """The index of the next entry to send (nextIndex in the Raft paper)."""
     sequence: int = 0
     """The sequence number of the last message sent to the follower."""
-    answered: int = 0
+    acked_seq: int = 0
     """The highest sequence number that the follower has responded to."""
     stale_through: int = 0
     """Rejections of messages up to this sequence number are ignored, because those messages all
@@ -42,14 +42,14 @@ class _FollowerProgress:
     """The sequence number of the message with the latest snapshot chunk."""
     chunk_at: float = 0.0
     """When the latest snapshot chunk was sent."""
-    offset: int = 0
+    snapshot_offset: int = 0
     """How many bytes of the snapshot the follower has received."""
     last_reply_at: float | None = None
     """When the follower last responded during this leadership."""
 
     def restart_at(self, index: int) -> None:
         """Stop waiting for the replies to messages in flight, and continue from entry ``index``."""
-        self.stale_through = self.answered = self.chunk_sequence = self.sequence
+        self.stale_through = self.acked_seq = self.chunk_sequence = self.sequence
         self.next = index
 
 
@@ -66,7 +66,7 @@ class Replication:
         # Caches the (index, CRC-32) of the snapshot being sent.
         self._snapshot_digest = (0, 0)
 
-    def heard_at(self, peer: str) -> float | None:
+    def replied_at(self, peer: str) -> float | None:
         """Return when this leader last got a response from ``peer``, on trio's clock."""
         return self._peers[peer].last_reply_at
 
@@ -119,7 +119,7 @@ class Replication:
         if progress.next <= log.first:
             return self._send_chunk(peer)
         old_sequence = progress.sequence
-        while progress.next <= log.last and progress.sequence - progress.answered < INFLIGHT_MAX:
+        while progress.next <= log.last and progress.sequence - progress.acked_seq < INFLIGHT_MAX:
             entries = log.read_from(progress.next, bytes_max=BATCH_BYTES_MAX, count_max=ENTRIES_MAX)
             prev_index, progress.next = progress.next - 1, entries[-1].position + 1
             self._send_append_entries(peer, prev_index, entries)
@@ -169,11 +169,11 @@ class Replication:
         if snapshot is None:
             raise RaftInvariantError(f"{peer} needs a snapshot, but none exists")
         timeout_s = self._timings.election_s_max
-        if one.chunk_sequence > one.answered and self._context.now.mono < one.chunk_at + timeout_s:
+        if one.chunk_sequence > one.acked_seq and self._context.now.mono < one.chunk_at + timeout_s:
             return False
         if self._snapshot_digest[0] != snapshot.index:
             self._snapshot_digest = (snapshot.index, zlib.crc32(snapshot.state))
-        offset = min(one.offset, len(snapshot.state))
+        offset = min(one.snapshot_offset, len(snapshot.state))
         one.sequence += 1
         one.chunk_sequence, one.chunk_at = one.sequence, self._context.now.mono
         self._context.send(
@@ -212,7 +212,7 @@ class Replication:
                 f"and index {last_index}"
             )
         progress.last_reply_at = context.now.mono
-        progress.answered = max(progress.answered, reply.sequence)
+        progress.acked_seq = max(progress.acked_seq, reply.sequence)
         context.lease = context.lease.acknowledge(peer, term=reply.term, round_number=reply.round)
         if reply.matches:
             if reply.next_index - 1 > match:
@@ -226,9 +226,9 @@ class Replication:
         engine.record_response(peer, match)
         snapshot = self._log.snapshot
         if snapshot is not None and reply.snapshot == snapshot.index:
-            progress.offset = reply.offset
+            progress.snapshot_offset = reply.offset
         elif reply.snapshot == 0:
-            progress.offset = 0
+            progress.snapshot_offset = 0
         if progress.next <= last_index and peer in context.connected_peers:
             # The follower still lacks entries, so send them now instead of at the next heartbeat.
             self._send_missing(peer)

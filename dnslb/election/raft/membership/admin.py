@@ -20,15 +20,15 @@ from dnslb.election.raft.membership.removals import RemovalNotices
 from dnslb.election.raft.network.handshake import ProbeFailed
 from dnslb.election.raft.node import RaftNode, await_outcome
 from dnslb.election.raft.peers.forwarding import LeaderForwarding
-from dnslb.election.raft.peers.peer_queries import NAMED
+from dnslb.election.raft.peers.peer_queries import NAMED_LEADER_PATH
 from dnslb.errors import CommandRefused, InvalidValue, NoLeader
 from dnslb.model.election.cluster import ClusterCommand, ClusterReply, Role
 from dnslb.net.clock import mono_s
 
-POLL_S = 0.02
+POLL_INTERVAL_S = 0.02
 READY_TIMEOUT_S = 3.0
-CATCH_UP_S = 20.0
-ROLL_BACK_S = 5.0
+CATCH_UP_TIMEOUT_S = 20.0
+ROLLBACK_TIMEOUT_S = 5.0
 
 
 def why_not_electable(voters: Collection[str], responsive: Collection[str]) -> str | None:
@@ -67,7 +67,7 @@ class MembershipChanges:
         suffrage: Suffrage,
         *,
         previous_index: int = 0,
-        timeout_s: float = CATCH_UP_S,
+        timeout_s: float = CATCH_UP_TIMEOUT_S,
     ) -> int:
         """Add a member, and return the log index of the resulting configuration.
 
@@ -173,7 +173,7 @@ class MembershipChanges:
         """Undo a failed promotion. Raises `CommandRefused` if that is not committed in time."""
         config = self._configuration
         reverted = config.without(member_id) if before is None else config.with_member(before)
-        with trio.move_on_after(ROLL_BACK_S):
+        with trio.move_on_after(ROLLBACK_TIMEOUT_S):
             if reverted != config:
                 await self._change(reverted)
             return
@@ -273,7 +273,7 @@ class MembershipChanges:
         member = self._node.member
         cutoff = self._node.clock.now().mono - member.settings.timings.election_s_min
         ids = (server.id for server in self._configuration.members)
-        heard = (one for one in ids if (member.replication.heard_at(one) or cutoff - 1) >= cutoff)
+        heard = (one for one in ids if (member.replication.replied_at(one) or cutoff - 1) >= cutoff)
         return frozenset({member.id, *heard})
 
     async def _change(self, new: RaftConfiguration) -> int:
@@ -287,7 +287,7 @@ class MembershipChanges:
 
     async def _poll_until(self, condition: Callable[[], bool]) -> None:
         while not condition():  # noqa: ASYNC110 (several sources, and rarely asked)
-            await trio.sleep(POLL_S)
+            await trio.sleep(POLL_INTERVAL_S)
 
 
 def _require_member(configuration: RaftConfiguration, member_id: str) -> RaftServer:
@@ -308,7 +308,7 @@ def _validated_member(
 
 # -------------------------------------------------------------------------- async operations
 
-KEPT_MAX = 100
+RETAINED_MAX = 100
 OPERATION_TTL_S = 3600.0
 
 
@@ -343,9 +343,9 @@ class AsyncOperations:
         Raises `CommandRefused` if there are too many.
         """
         self._prune()
-        if self._nursery is None or len(self._operations_by_token) >= KEPT_MAX:
+        if self._nursery is None or len(self._operations_by_token) >= RETAINED_MAX:
             raise CommandRefused(
-                f"Too many raft commands ({KEPT_MAX}) are running or have stored results. Try "
+                f"Too many raft commands ({RETAINED_MAX}) are running or have stored results. Try "
                 "again later, or discard finished ones with `dnslbctl raft forget TOKEN`."
             )
         token = secrets.token_hex(8)
@@ -421,10 +421,10 @@ MUTATING_COMMANDS = frozenset(
         *("leadership_transfer", "leadership_transfer_to_server", "remove_server"),
     )
 )
-_TAKE_PREVIOUS_INDEX = frozenset(("add_nonvoter", "add_voter", "demote_voter", "remove_server"))
+_PREV_INDEX_COMMANDS = frozenset(("add_nonvoter", "add_voter", "demote_voter", "remove_server"))
 TOKEN_COMMANDS = frozenset(("await", "forget"))
 LEADER_COMMANDS = MUTATING_COMMANDS | TOKEN_COMMANDS | {"verify_leader"}
-READ_ONLY = frozenset(("applied_index", "get_configuration", "last_index", "state", "stats"))
+QUERY_COMMANDS = frozenset(("applied_index", "get_configuration", "last_index", "state", "stats"))
 """Commands that only read this member's local state."""
 OPAQUE_BYTES_MAX = 64 * 1024
 NEW_LEADER_WAIT_S = 5.0
@@ -600,10 +600,10 @@ class RaftCommands:
             if server.suffrage != "voter":
                 raise CommandRefused(f"{target} is not a voter, so it cannot become the leader.")
         if target == member.id:
-            self.elector.named_term = member.term
+            self.elector.designated_term = member.term
             return self._leader_reply(member.id, member.term)
         if target is not None:
-            self.forwarding.notify(target, NAMED, {"term": str(member.term + 1)})
+            self.forwarding.notify(target, NAMED_LEADER_PATH, {"term": str(member.term + 1)})
         successor, term = await self.elector.hand_over(target)
         text = f"leadership transferred to {successor} (term {term}), by {command.by}"
         self.record_event("transfer", text, by=command.by, term=term)
@@ -670,7 +670,7 @@ class RaftCommands:
         voters = member.configuration.voters
         contact_times = sorted(
             (
-                now if voter == member.id else member.replication.heard_at(voter) or float("-inf")
+                now if voter == member.id else member.replication.replied_at(voter) or float("-inf")
                 for voter in voters
             ),
             reverse=True,
@@ -733,6 +733,6 @@ def _parse_previous_index(text: str) -> int:
 def _command_line(command: ClusterCommand) -> str:
     """Return the command as typed, without the default PREVIOUS_INDEX that clients append."""
     arguments = command.arguments
-    if command.name in _TAKE_PREVIOUS_INDEX and arguments[-1] == "0":
+    if command.name in _PREV_INDEX_COMMANDS and arguments[-1] == "0":
         arguments = arguments[:-1]
     return " ".join((command.name, *arguments))[:300]

@@ -16,7 +16,7 @@ from contextlib import suppress
 import trio
 
 from dnslb.election.raft import alert_text
-from dnslb.election.raft.consensus.lease import PROFILES, promise_s
+from dnslb.election.raft.consensus.lease import TIMING_PROFILES, promise_s
 from dnslb.election.raft.consensus.log import BOOTSTRAP_EPOCH, RaftConfiguration, RaftServer
 from dnslb.election.raft.membership.admin import MembershipChanges
 from dnslb.election.raft.membership.join_version_check import may_join
@@ -37,7 +37,7 @@ OTHER_CLUSTER_GRACE_S = 5.0
 
 Usually that is the bootstrap member, which is about to add this one.
 """
-OLD_LEASE_S = max(promise_s(profile.lease_s) for profile in PROFILES.values())
+OLD_LEASE_WAIT_S = max(promise_s(profile.lease_s) for profile in TIMING_PROFILES.values())
 """How long a newly bootstrapped cluster waits before it may write DNS.
 
 A host that lost its state directory may have acknowledged a leader's lease in an earlier cluster.
@@ -129,7 +129,7 @@ class ClusterBootstrap:
             with suppress(CommandRefused):
                 await self._membership.add(nonvoter.id, nonvoter.address, "voter")
         if not self._nonvoters():
-            await trio.sleep(OLD_LEASE_S)
+            await trio.sleep(OLD_LEASE_WAIT_S)
             with suppress(CommandRefused):
                 wall = self._node.clock.now().wall
                 await self._membership.raise_epoch(next_epoch(wall, BOOTSTRAP_EPOCH))

@@ -125,21 +125,21 @@ class HandshakeComplete(Struct, frozen=True, array_like=True, tag="begin"):
 
 Greeting = Hello | HandshakeRefusal
 RunCheck = RunIdMessage | CloneCheckResult | HandshakeComplete
-_greetings = msgspec.msgpack.Decoder(Greeting)
+_greeting_decoder = msgspec.msgpack.Decoder(Greeting)
 _run_checks = msgspec.msgpack.Decoder(RunCheck)
 
 
-def frame(data: bytes) -> bytes:
+def encode_frame(data: bytes) -> bytes:
     return _LENGTH_PREFIX.pack(len(data)) + data
 
 
 def greeting_frame(greeting: Greeting | RunCheck) -> bytes:
-    return frame(_encode(greeting))
+    return encode_frame(_encode(greeting))
 
 
 def greeting_from_bytes(data: bytes) -> Greeting:
     """Decode a `Hello` or `HandshakeRefusal`. Raises `InvalidValue` for anything else."""
-    return decode(_greetings, data, "invalid Raft handshake")
+    return decode(_greeting_decoder, data, "invalid Raft handshake")
 
 
 class FrameReader:
@@ -366,14 +366,14 @@ async def read_frame(stream: trio.abc.Stream, reader: FrameReader) -> bytes:
 
 # ------------------------------------------------------------------------- check for copies
 
-ADMISSION_S = 1.0
+ADMISSION_TIMEOUT_S = 1.0
 """How long a new process waits for unresponsive voters to confirm that it is not a clone."""
-PROOF_S = 3.0
+CHALLENGE_TIMEOUT_S = 3.0
 """When a second process connects with the id of a connected member, the connected member has this
 many seconds to prove that it is still running.
 """
-CLONE_CHECK_S = PROOF_S + ADMISSION_S + 1.0
-RENEWAL_S = 3600.0
+CLONE_CHECK_TIMEOUT_S = CHALLENGE_TIMEOUT_S + ADMISSION_TIMEOUT_S + 1.0
+RUN_ID_RENEWAL_S = 3600.0
 """How often a member creates a new run id while its log is growing.
 
 Backups of its state directory that were made before then lack the new id, so peers recognize them
@@ -438,12 +438,12 @@ class CloneDetector:
     async def run(self) -> None:
         """Limit the time for which this process waits for voters to confirm that it is not a clone.
 
-        The wait for unresponsive voters ends `ADMISSION_S` after startup, and again `ADMISSION_S`
+        The wait for unresponsive voters ends `ADMISSION_TIMEOUT_S` after startup, and again `ADMISSION_TIMEOUT_S`
         after each report that another process uses this member's id.
         """
         while True:
             conflicts = self._name_conflicts
-            await trio.sleep(ADMISSION_S)
+            await trio.sleep(ADMISSION_TIMEOUT_S)
             if conflicts == self._name_conflicts:
                 self._waits_for_unresponsive = False
                 self.wake()
@@ -530,7 +530,7 @@ class CloneDetector:
         if not self._both_support_run_ids(hello):
             self.mark_unreachable(hello.id)
             return "" if await self._wait_admission() else None
-        with suppress(*HANDSHAKE_ERRORS), trio.move_on_after(CLONE_CHECK_S):
+        with suppress(*HANDSHAKE_ERRORS), trio.move_on_after(CLONE_CHECK_TIMEOUT_S):
             return await self._exchange_results(stream, reader, hello.id)
         return None
 
@@ -619,12 +619,12 @@ class CloneDetector:
         connected.
 
         The process that is already connected as ``peer`` must prove that it is still running, by
-        sending a new run id within `PROOF_S`.
+        sending a new run id within `CHALLENGE_TIMEOUT_S`.
         """
         known = self._accepted_run(peer)
         if run in self._cloned_run_ids or known in ("", run) or not self._streams.challenge(peer):
             return run in self._cloned_run_ids
-        with trio.move_on_after(PROOF_S):
+        with trio.move_on_after(CHALLENGE_TIMEOUT_S):
             while self._accepted_run(peer) == known and self._streams.is_connected(peer):
                 await self._change_event.wait()
         if self._accepted_run(peer) == known:
@@ -658,7 +658,7 @@ class CloneDetector:
     ) -> None:
         if not self._both_support_run_ids(hello):
             return
-        with suppress(*HANDSHAKE_ERRORS), trio.move_on_after(ADMISSION_S):
+        with suppress(*HANDSHAKE_ERRORS), trio.move_on_after(ADMISSION_TIMEOUT_S):
             peer_message = await _exchange(stream, reader, self._directory.introduction(hello.id))
             has_run = not peer_message.accepted or self._directory.has_run(peer_message.accepted)
             await _exchange(stream, reader, CloneCheckResult(has_run))

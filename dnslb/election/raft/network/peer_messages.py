@@ -21,11 +21,11 @@ from dnslb.model.views.status import Severity
 MONITORS_MAX = 100_000
 REPORT_MESSAGES_MAX = 1000
 ALERTS_MAX = 50
-REACHABLE_PEERS_SINCE = 3
+REACHABLE_PEERS_VERSION = 3
 """The first command version that supports `ReachablePeersMessage`. 0.1.0 (version 2) closes the
 connection when it receives an unknown message.
 """
-ALERT_FACTS = "alert-facts"
+ALERT_FACTS_FEATURE = "alert-facts"
 """The feature name that a member announces if it understands `LeaderAlertsWithFacts`."""
 Name = Annotated[str, Meta(max_length=300)]
 Sentence = Annotated[str, Meta(max_length=4000)]
@@ -121,7 +121,7 @@ class SharedFacts(Struct, frozen=True, omit_defaults=True):
 class LeaderAlertsWithFacts(_PeerMessage, frozen=True, tag="alerts"):
     """All of the leader's alerts, each with its facts if they are known.
 
-    Replaces `LeaderAlerts` for peers that have announced the feature `ALERT_FACTS`. Releases up to
+    Replaces `LeaderAlerts` for peers that have announced the feature `ALERT_FACTS_FEATURE`. Releases up to
     0.3.0 report an unknown message as a connection failure.
     """
 
@@ -147,7 +147,7 @@ class ClusterProgressMessage(_PeerMessage, frozen=True, tag="standings"):
 
 
 class ReachablePeersMessage(_PeerMessage, frozen=True, tag="reached"):
-    """The members that the sender is in contact with. Requires `REACHABLE_PEERS_SINCE`."""
+    """The members that the sender is in contact with. Requires `REACHABLE_PEERS_VERSION`."""
 
     ids: Annotated[tuple[Name, ...], Meta(max_length=MEMBERS_MAX)]
 

@@ -35,7 +35,7 @@ from dnslb.election.raft.consensus.messages import (
 from dnslb.election.raft.network.direct_stream import DirectStream, with_direct_io
 from dnslb.election.raft.network.handshake import (
     BROKEN_STREAM_ERRORS,
-    CLONE_CHECK_S,
+    CLONE_CHECK_TIMEOUT_S,
     HANDSHAKE_ERRORS,
     HELLO_BYTES_MAX,
     MAGIC,
@@ -49,7 +49,7 @@ from dnslb.election.raft.network.handshake import (
     ProbeFailed,
     RunHistory,
     describe_removal,
-    frame,
+    encode_frame,
     greeting_frame,
     greeting_from_bytes,
     is_removed,
@@ -66,9 +66,9 @@ from dnslb.net.tls import describe_handshake_error, is_hang_up
 
 GREETING_TIMEOUT_S = 2.0
 CLOSE_S = 0.2
-LISTEN_FIRST_S = 0.3
+DIAL_DELAY_S = 0.3
 """How long the member with the lower id waits, so that the other one connects first."""
-GREETINGS_MAX = 64
+HANDSHAKES_MAX = 64
 GREETINGS_PER_HOST_MAX = 8
 UNKNOWN_PEERS_MAX = 16
 """The limit on connections from peers outside our configuration.
@@ -77,8 +77,8 @@ Until this member joins a cluster, that includes every peer.
 """
 QUEUE_FRAMES_MAX = 4096
 QUEUE_BYTES_MAX = 16 * 1024 * 1024
-SILENCE_MS = 3000
-REDIAL_BACKOFF = Backoff(first_s=0.05, max_s=1.0)
+TCP_USER_TIMEOUT_MS = 3000
+REDIAL_BACKOFF = Backoff(initial_s=0.05, max_s=1.0)
 LINGER_S = 0.5
 """How long a removed member stays connected, so that it can be notified of its removal."""
 
@@ -115,7 +115,7 @@ def set_tcp_options(stream: trio.abc.Stream) -> None:
     if isinstance(stream, trio.SocketStream):
         with suppress(OSError):
             stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, SILENCE_MS)
+            stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, TCP_USER_TIMEOUT_MS)
             stream.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
             stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 1)
             stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 1)
@@ -194,7 +194,7 @@ class Transport:
         self._nursery: trio.Nursery | None = None
         self._streams: dict[str, _PeerStream] = {}
         self._dial_tasks: dict[str, tuple[str, trio.CancelScope]] = {}
-        self._handshake_slots = ConnectionSlots(GREETINGS_MAX, GREETINGS_PER_HOST_MAX)
+        self._handshake_slots = ConnectionSlots(HANDSHAKES_MAX, GREETINGS_PER_HOST_MAX)
         self.clone_detector = CloneDetector(handler, self)
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -227,7 +227,7 @@ class Transport:
         """Queue a message, or drop it if the peer is not connected or its queue is full."""
         connection = self._streams.get(peer)
         if connection is not None:
-            connection.put(frame(to_bytes(message)))
+            connection.put(encode_frame(to_bytes(message)))
 
     @property
     def peers(self) -> frozenset[str]:
@@ -263,7 +263,7 @@ class Transport:
         attempt = 0
         with scope:
             if self._handler.identity().id < peer:
-                await trio.sleep(LISTEN_FIRST_S)
+                await trio.sleep(DIAL_DELAY_S)
             # Removing the peer sets a deadline, ending this loop.
             while scope.deadline == math.inf:
                 connection = self._streams.get(peer)
@@ -354,7 +354,7 @@ class Transport:
         stream, reader, hello = handshake_result
         timeout_failure = ConnectionFailure(f"{peer} at {address} did not complete the handshake.")
         try:
-            with trio.fail_after(CLONE_CHECK_S):
+            with trio.fail_after(CLONE_CHECK_TIMEOUT_S):
                 if await self.clone_detector.is_clone(stream, reader, hello):
                     message = f"the process at {address} is a clone of {peer}, not the real member"
                     raise ProbeFailed(ConnectionFailure(message, step="stop that process"))

@@ -28,9 +28,9 @@ from dnslb.net.clock import mono_s
 STAMP_PATH = "command-stamp"
 """The path of the query for a stamp. Older releases reject it as an unknown load balancer."""
 RETRY_S = 0.05
-_PROMPT_S = 0.1
+_STAMP_RTT_S_MAX = 0.1
 """A query for a stamp that takes longer is repeated, because its delay makes the stamp late."""
-_STAMPS_MAX = 3
+_STAMP_ATTEMPTS_MAX = 3
 
 
 @dataclass(frozen=True)
@@ -53,11 +53,11 @@ class CommandRouter:
         """Implements `dnslb.ports.Operations.stamp`."""
         issued_mono, stamps = mono_s() - age_s, list[Stamp | None]()
         with trio.move_on_after(timeout_s):
-            while len(stamps) < _STAMPS_MAX and self._is_in_cluster:
+            while len(stamps) < _STAMP_ATTEMPTS_MAX and self._is_in_cluster:
                 with suppress(NoLeader, NotLeader):
                     leader, sent_mono = await self.forwarding.find_leader(), mono_s()
                     stamps.append(await self._stamp_from(leader, sent_mono - issued_mono))
-                    if mono_s() - sent_mono < _PROMPT_S:
+                    if mono_s() - sent_mono < _STAMP_RTT_S_MAX:
                         break
                 await trio.sleep(RETRY_S)
         return earliest(stamps[0], stamps[-1]) if stamps else None
@@ -103,7 +103,7 @@ class CommandRouter:
                     int(await self.forwarding.query_member(peer, REVISION, parameters))
                 )
 
-        with trio.move_on_after(_PROMPT_S):
+        with trio.move_on_after(_STAMP_RTT_S_MAX):
             async with trio.open_nursery() as nursery:
                 for peer in sorted(self.node.transport.peers):
                     nursery.start_soon(query, peer)
@@ -116,7 +116,7 @@ class CommandRouter:
         while True:
             remaining_s = max(timeout_s - int(mono_s() - began_mono), min(timeout_s, 1.0))
             try:
-                return await self._attempt(command, remaining_s, in_doubt_error)
+                return await self._send_once(command, remaining_s, in_doubt_error)
             except CommandInDoubt as error:
                 if error is in_doubt_error or not command.id:
                     raise
@@ -134,7 +134,7 @@ class CommandRouter:
                 raise failure
             await trio.sleep(RETRY_S)
 
-    async def _attempt(
+    async def _send_once(
         self, command: Command, timeout_s: float, doubt: CommandInDoubt | None
     ) -> CommandReply:
         """Send the command once. ``doubt`` is set if an earlier attempt may have been applied."""

@@ -35,12 +35,12 @@ from dnslb.net.clock import mono_s
 
 IN_FLIGHT_MAX = 100
 RAFT_S_MAX = 60.0
-READ_S_MAX = 5.0
+READ_TIMEOUT_S = 5.0
 READ_BYTES_MAX = PEER_PAYLOAD_BYTES_MAX - 1024
 LEADER_S_MAX = 3.0
 """How long a command waits for a leader to be elected; enough for several elections."""
 MARGIN_S = 5.0
-LATE_S = 2.0
+LATE_REPLY_GRACE_S = 2.0
 """How long a forwarded command still waits for a response after its recipient stops being the
 leader.
 
@@ -92,7 +92,7 @@ class LeaderForwarding:
         self._leader = leader
         self._record_event = record_event
         self._oversized_types: set[type[PeerMessage]] = set()
-        self._tickets = count(1)
+        self._ticket_counter = count(1)
         self._pending_requests: dict[int, _PendingRequest] = {}
         self._inbound_requests: dict[trio.CancelScope, tuple[str, LeaderRequest]] = {}
         """The requests that this member is serving, each with its sender."""
@@ -185,7 +185,7 @@ class LeaderForwarding:
 
     async def _query(self, peer: str, path: str, parameters: Mapping[str, str]) -> bytes | None:
         reply = await self._request(
-            peer, lambda t: ReadRequest(t, path, {**parameters}), READ_S_MAX
+            peer, lambda t: ReadRequest(t, path, {**parameters}), READ_TIMEOUT_S
         )
         return reply.read
 
@@ -199,7 +199,7 @@ class LeaderForwarding:
                     f"the leader is {leader}, but this member does not know its address yet"
                 )
             raise NotLeader(leader, leader_server.address)
-        ticket = next(self._tickets)
+        ticket = next(self._ticket_counter)
         message = build_request(ticket)
         is_read_only, is_local = isinstance(message, ReadRequest), _is_local_query(message)
         request = self._pending_requests[ticket] = _PendingRequest(leader, is_read_only, is_local)
@@ -229,7 +229,7 @@ class LeaderForwarding:
 
     def notify(self, peer: str, path: str, parameters: Mapping[str, str]) -> None:
         """Send a notice, as a query whose response is ignored, so that any release can read it."""
-        self.send(peer, ReadRequest(next(self._tickets), path, {**parameters}))
+        self.send(peer, ReadRequest(next(self._ticket_counter), path, {**parameters}))
 
     def send(self, peer: str, message: PeerMessage) -> None:
         """Send a message to a peer without waiting; delivery is not guaranteed.
@@ -323,7 +323,7 @@ class LeaderForwarding:
             if request.is_read_only:
                 request.event.set()
             elif leader is not None:
-                request.scope.deadline = min(request.scope.deadline, now + LATE_S)
+                request.scope.deadline = min(request.scope.deadline, now + LATE_REPLY_GRACE_S)
 
 
 Answer = TypeVar("Answer")

@@ -15,7 +15,7 @@ import trio
 from msgspec import Meta
 
 from dnslb.api.alert_kinds import Kind, PeerKind
-from dnslb.election.raft.network.peer_messages import ALERT_FACTS, ALERTS_MAX, Alert
+from dnslb.election.raft.network.peer_messages import ALERT_FACTS_FEATURE, ALERTS_MAX, Alert
 from dnslb.election.raft.peers.peer_clocks import CLOCK
 from dnslb.errors import CommandRefused
 from dnslb.model.views.status import NO_FACTS, AlertFacts, Severity
@@ -32,9 +32,11 @@ FEATURES = "own-features"
 """The path of the query for the optional messages that a member understands."""
 REVISION = "own-revision"
 """The path of the query for the revision of the operator state that a member had some time ago."""
-NAMED = "named-leader"
+NAMED_LEADER_PATH = "named-leader"
 """The path of the notice that an operator has named the receiver as the leader of a term."""
-LOCAL_QUERY_PATHS = frozenset((ALERTS, CONFIGURATION_PATH, PROBE, FEATURES, CLOCK, REVISION, NAMED))
+LOCAL_QUERY_PATHS = frozenset(
+    (ALERTS, CONFIGURATION_PATH, PROBE, FEATURES, CLOCK, REVISION, NAMED_LEADER_PATH)
+)
 POLL_INTERVAL_S = 5.0
 DIFFERENCES_SHOWN_MAX = 3
 
@@ -58,7 +60,7 @@ class OwnAlerts:
 
     def __init__(self, alerts: Alerts) -> None:
         self._alerts = alerts
-        self._rows: dict[tuple[str, str], Alert] = {}
+        self._alert_copies: dict[tuple[str, str], Alert] = {}
 
     def put(
         self,
@@ -70,22 +72,22 @@ class OwnAlerts:
         facts: AlertFacts | None = NO_FACTS,
     ) -> None:
         self._alerts.put(severity, kind, subject, sentence, next_step, facts)
-        self._rows[kind, subject] = Alert(severity, kind, subject, 0.0, sentence, next_step)
+        self._alert_copies[kind, subject] = Alert(severity, kind, subject, 0.0, sentence, next_step)
 
     def clear(self, kind: Kind | PeerKind, subject: str | None = None) -> None:
         self._alerts.clear(kind, subject)
-        for key in [k for k in self._rows if k[0] == kind and subject in (None, k[1])]:
-            del self._rows[key]
+        for key in [k for k in self._alert_copies if k[0] == kind and subject in (None, k[1])]:
+            del self._alert_copies[key]
 
     def to_bytes(self) -> bytes:
-        return _encode(tuple(self._rows.values())[:ALERTS_MAX])
+        return _encode(tuple(self._alert_copies.values())[:ALERTS_MAX])
 
 
 class PeerPoller:
     """Polls the other members for their local alerts and for configuration differences."""
 
     def __init__(self, local_id: str, query: Query) -> None:
-        self._me = local_id
+        self._id = local_id
         self._query_peer = query
         self._differences: dict[tuple[str, str, str], str] = {}
         # The local alerts of each connected member.
@@ -141,10 +143,10 @@ class PeerPoller:
             cache = {k: difference for k, difference in self._differences.items() if k[0] != peer}
             self._differences = {
                 **cache,
-                (peer, peer_digest, ours): _describe_differences(parts, own_parts, peer, self._me),
+                (peer, peer_digest, ours): _describe_differences(parts, own_parts, peer, self._id),
             }
 
-    def difference(self, peer: str, peer_digest: str, own_digest: str) -> str:
+    def describe_difference(self, peer: str, peer_digest: str, own_digest: str) -> str:
         """Describe how the configurations with these digests differ, or return "" if unknown."""
         return self._differences.get((peer, peer_digest, own_digest), "")
 
@@ -155,7 +157,7 @@ class PeerPoller:
             return alerts.to_bytes()
         if path == FEATURES:
             await trio.lowlevel.checkpoint()
-            return _encode([ALERT_FACTS])
+            return _encode([ALERT_FACTS_FEATURE])
         return _encode(await trio.to_thread.run_sync(self.parts))
 
 

@@ -22,7 +22,7 @@ from dnslb.model.current_time import Now
 from dnslb.model.sanitize_text import bounded_message
 from dnslb.model.votes.health import UNKNOWN, VOTE_STATES, Report
 from dnslb.net.clock import Clock
-from dnslb.ports import Deliver, Watched
+from dnslb.ports import DeliverReport, Observable
 
 AGENTS_MAX = 256
 VIA_PREFIX = "member "
@@ -78,7 +78,7 @@ class ReportRelay:
     _last_relayed: dict[str, Report] = field(default_factory=dict)
     _received: dict[str, _ReceivedReport] = field(default_factory=dict)
     _report_arrived: trio.Event = field(default_factory=trio.Event)
-    _monitors: Watched[MonitorList] | None = None
+    _monitors: Observable[MonitorList] | None = None
     _expiry_by_peer: dict[str, float] = field(default_factory=dict)
 
     # -------------------------------------------------------------------------------- sending
@@ -196,13 +196,13 @@ class ReportRelay:
             via=f"{VIA_PREFIX}{peer}",
         )
 
-    async def run(self, deliver: Deliver, monitors: Watched[MonitorList]) -> None:
+    async def run(self, deliver: DeliverReport, monitors: Observable[MonitorList]) -> None:
         self._monitors = monitors
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watch_monitors, monitors, monitors.revision)
             await self._deliver_arrivals(deliver)
 
-    async def _watch_monitors(self, monitors: Watched[MonitorList], revision: int) -> None:
+    async def _watch_monitors(self, monitors: Observable[MonitorList], revision: int) -> None:
         """Deliver a report again, with its age, if it has votes for checks that were added here.
 
         A peer that reloaded first has already sent them, and its next report may be 10 s away.
@@ -220,7 +220,7 @@ class ReportRelay:
                     self._last_relayed[agent] = self._arrived[agent] = report
                     self._report_arrived.set()
 
-    async def _deliver_arrivals(self, deliver: Deliver) -> None:
+    async def _deliver_arrivals(self, deliver: DeliverReport) -> None:
         while True:
             with trio.CancelScope(deadline=min(self._expiry_by_peer.values(), default=math.inf)):
                 await self._report_arrived.wait()

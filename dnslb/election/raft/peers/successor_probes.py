@@ -15,7 +15,7 @@ from dnslb.election.raft.node import RaftNode
 from dnslb.election.raft.peers.forwarding import LeaderForwarding
 from dnslb.election.raft.peers.peer_queries import PROBE
 from dnslb.errors import CommandRefused
-from dnslb.model.election.successor_probe_messages import ROUND_S, ProbeReply, ProbeRequest
+from dnslb.model.election.successor_probe_messages import PROBE_TIMEOUT_S, ProbeReply, ProbeRequest
 
 log = logging.getLogger("dnslb.election.raft.successors")  # JSON logs show this name
 _REQUEST = "request"
@@ -48,7 +48,7 @@ class RaftSuccessors:
                 log.debug("%s did not probe the providers: %s", peer, error)
 
         ranked_peers = await self.elector.rank_successors()
-        with trio.move_on_after(ROUND_S):
+        with trio.move_on_after(PROBE_TIMEOUT_S):
             async with trio.open_nursery() as nursery:
                 for peer in ranked_peers:
                     nursery.start_soon(probe_peer, peer)

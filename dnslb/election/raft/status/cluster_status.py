@@ -29,7 +29,7 @@ from dnslb.election.raft.status.shared_alerts import SharedAlerts
 from dnslb.net.clock import next_tick
 from dnslb.ports import Alerts
 
-SETTLE_UPDATES = 3
+UPDATES_SKIPPED_AFTER_STALL = 3
 """How many alert updates are skipped after this process has stalled.
 
 Until the peers have been heard again, they all seem to have been silent during the stall.
@@ -93,7 +93,7 @@ class ClusterStatus:
             if skips:
                 skips -= 1
             elif self._node.clock.now().mono - started_mono > REPORT_AGE_S_MAX:
-                skips = SETTLE_UPDATES
+                skips = UPDATES_SKIPPED_AFTER_STALL
 
     async def poll_peers(self) -> None:
         """Poll the peers for their alerts, configurations and clocks, until cancelled."""

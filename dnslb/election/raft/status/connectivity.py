@@ -10,7 +10,7 @@ from itertools import combinations
 from dnslb.election.raft.consensus.log import majority
 from dnslb.election.raft.network.handshake import ConnectionFailure
 from dnslb.election.raft.network.peer_messages import (
-    REACHABLE_PEERS_SINCE,
+    REACHABLE_PEERS_VERSION,
     ClusterProgressMessage,
     MemberProgress,
     PeerMessage,
@@ -19,7 +19,7 @@ from dnslb.election.raft.network.peer_messages import (
 from dnslb.election.raft.node import RaftNode
 from dnslb.net.clock import Clock
 
-LOST_AFTER_ELECTIONS = 2
+UNREACHABLE_AFTER_TIMEOUTS = 2
 """A member counts as unreachable after this many maximum election timeouts without contact.
 
 By then, a follower would have started an election.
@@ -102,9 +102,9 @@ class PeerLiveness:
         self._reachable_by_peer: dict[str, ReachablePeersMessage] = {}
 
     @property
-    def lost_after_s(self) -> float:
+    def unreachable_after_s(self) -> float:
         """The seconds without contact after which a member counts as unreachable."""
-        return LOST_AFTER_ELECTIONS * self._node.member.settings.timings.election_s_max
+        return UNREACHABLE_AFTER_TIMEOUTS * self._node.member.settings.timings.election_s_max
 
     def send_progress(self) -> None:
         """Send each peer the list of members that this member can reach.
@@ -115,7 +115,7 @@ class PeerLiveness:
         members = {server.id for server in member.configuration.members}
         reachable = ReachablePeersMessage(tuple(sorted(self.responsive_peers() & members)))
         for peer in self._node.transport.peers:
-            if self._node.peer_command_version(peer) >= REACHABLE_PEERS_SINCE:
+            if self._node.peer_command_version(peer) >= REACHABLE_PEERS_VERSION:
                 self._send(peer, reachable)
         if member.role != "leader":
             return
@@ -157,7 +157,7 @@ class PeerLiveness:
         return {
             peer
             for peer in node.transport.peers
-            if node.peer_command_version(peer) < REACHABLE_PEERS_SINCE
+            if node.peer_command_version(peer) < REACHABLE_PEERS_VERSION
             or (last_seen_at := node.last_seen_at(peer)) is None
             or now - last_seen_at <= REPORT_AGE_S_MAX
         }
@@ -185,7 +185,7 @@ class PeerLiveness:
         if member.role == "leader":
             if name == member.id:
                 return PeerContact(None, ours, 0, True)
-            match, last_seen_at = member.match_of(name), member.replication.heard_at(name)
+            match, last_seen_at = member.match_of(name), member.replication.replied_at(name)
             last_seen_s, is_reachable = self._contact(last_seen_at, name)
             # Until a member responds, a new leader knows nothing about its log.
             lag = None if last_seen_at is None else max(0, ours - match)
@@ -212,7 +212,7 @@ class PeerLiveness:
         if last_seen_at is None:
             return None, None if name in self._node.transport.peers else False
         last_seen_s = max(0.0, self._node.clock.now().mono - last_seen_at)
-        return last_seen_s, last_seen_s <= self.lost_after_s
+        return last_seen_s, last_seen_s <= self.unreachable_after_s
 
     def _is_responsive(self, name: str, now: float) -> bool | None:
         """Return whether the member is reachable, judging by its messages to this member.
@@ -222,7 +222,7 @@ class PeerLiveness:
         if name not in self._node.transport.peers:
             return False
         seen_at = self._node.last_seen_at(name)
-        return True if seen_at is not None and now - seen_at <= self.lost_after_s else None
+        return True if seen_at is not None and now - seen_at <= self.unreachable_after_s else None
 
     def _has_progress(self, now: float) -> bool:
         is_fresh = now - self._progress_at <= REPORT_AGE_S_MAX

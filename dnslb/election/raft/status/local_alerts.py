@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from dnslb.api.alert_kinds import Kind
 from dnslb.election.raft import alert_text
 from dnslb.election.raft.alert_text import AlertsByKey, AlertText
-from dnslb.election.raft.consensus.lease import WAN
+from dnslb.election.raft.consensus.lease import WAN_TIMINGS
 from dnslb.election.raft.consensus.log import majority
 from dnslb.election.raft.membership.bootstrap import ClusterBootstrap
 from dnslb.election.raft.membership.removals import RemovalNotices
@@ -34,7 +34,7 @@ It is shorter than `LEADERLESS_S` because no election can succeed in that situat
 """
 TERMS_S = 30.0
 _TERM_SAMPLES = int(TERMS_S / UPDATE_INTERVAL_S)
-TERMS_MAX = 5
+ELECTIONS_MAX = 5
 """An alert fires if there are more unplanned elections than this within `TERMS_S`, which happens
 when the members respond to each other too slowly. Leadership transfers do not count.
 """
@@ -95,7 +95,7 @@ class LocalAlerts:
                 "to retire this member, stop it and move its state directory away. To add it "
                 f"again, run on a current member: {self._command_to_add}"
             )
-            rows[Kind.RAFT_REMOVED, me.id] = AlertText("warning", removal, step, self._facts_to_add)
+            rows[Kind.RAFT_REMOVED, me.id] = AlertText("warning", removal, step, self._join_facts)
         elif member.leader is None and now - self.leader_changes.lost_at > self._leaderless_s():
             rows[Kind.RAFT_NO_LEADER, me.id] = self._no_leader_alert()
         elif (bootstrap_alert := self.bootstrap.waiting_alert()) is not None:
@@ -108,7 +108,7 @@ class LocalAlerts:
             lease_s = member.settings.timings.lease_s
             alerts[key] = alert_text.unstable_lease_alert(self.me.id, lease_s, is_wan=self._is_wan)
         self._terms.append(member.elections.unplanned_term)
-        if (terms := len({*self._terms})) > TERMS_MAX:
+        if (terms := len({*self._terms})) > ELECTIONS_MAX:
             alerts[key] = alert_text.frequent_elections_alert(terms, TERMS_S, is_wan=self._is_wan)
 
     def add_address_alert(self, alerts: AlertsByKey) -> None:
@@ -119,7 +119,7 @@ class LocalAlerts:
                 "warning",
                 f"--raft-address is {me.address}, but the other members expect {me.id} at {old}",
                 self._step_to_new_address(old),
-                NO_FACTS if self.node.member.leader is None else self._facts_to_add,
+                NO_FACTS if self.node.member.leader is None else self._join_facts,
             )
 
     def _outdated_address(self) -> str | None:
@@ -134,7 +134,7 @@ class LocalAlerts:
         return f"{alert_text.add_voter_command(self.me.id, self.me.address)} 0"
 
     @property
-    def _facts_to_add(self) -> AlertFacts:
+    def _join_facts(self) -> AlertFacts:
         """Return the structured data of an alert that advises adding this member."""
         return AlertFacts(command=self._command_to_add)
 
@@ -145,14 +145,14 @@ class LocalAlerts:
         sentence = f"{own_info.id} is waiting to be added to a cluster; it does not vote until then"
         step = f"run on a current member: {self._command_to_add}"
         if sibling is None:
-            return AlertText("info", sentence, step, self._facts_to_add)
+            return AlertText("info", sentence, step, self._join_facts)
         left = sibling.member
         keep_step = f'if this is {left.id}, start it with instance-identifier = "{left.id}"'
         if not sibling.is_bootstrap_requested:
             sentence = (
                 f"{sentence}. {left.directory} contains the state of the stopped member {left.id}"
             )
-            return AlertText("info", sentence, f"{keep_step}; otherwise {step}", self._facts_to_add)
+            return AlertText("info", sentence, f"{keep_step}; otherwise {step}", self._join_facts)
         step = f"{keep_step}; if it is a different member, give {own_info.id} its own --raft-dir"
         return AlertText("critical", sibling.why_not_bootstrapped(own_info.id), step)
 
@@ -178,7 +178,7 @@ class LocalAlerts:
 
     @property
     def _is_wan(self) -> bool:
-        return self.node.member.settings.timings == WAN
+        return self.node.member.settings.timings == WAN_TIMINGS
 
     def _no_leader_alert(self) -> AlertText:
         configuration, peers = self.node.member.configuration, self.node.transport.peers
@@ -207,7 +207,7 @@ class LocalAlerts:
         if foreign_peers := failing("other-cluster"):
             # The other members may have formed a new cluster, so do not advise reviving the old
             # one.
-            return alert._replace(step=alert_text.left_behind_step(self.me.id, foreign_peers[0]))
+            return alert._replace(step=alert_text.other_cluster_step(self.me.id, foreign_peers[0]))
         if (untrusted_peers := failing("tls")) and len(reached) + len(untrusted_peers) >= quorum:
             step = alert_text.check_certificates_step(*untrusted_peers)
             # A connection that is closed without a response may only have reached a proxy.

@@ -25,9 +25,9 @@ from dnslb.election.raft.status.leader_changes import LeaderChanges
 from dnslb.election.raft.status.local_alerts import UPDATE_INTERVAL_S
 from dnslb.election.raft.status.members import MemberList
 
-CONTACT_S_MAX = 10.0
+UNREACHABLE_ALERT_S = 10.0
 """How long a member may be unreachable from the leader before an alert fires."""
-RESERVE_S = 7.0
+NO_TOLERANCE_ALERT_S = 7.0
 """How long the cluster may be unable to survive the failure of some voter before an alert fires.
 
 This is longer than a member takes to restart.
@@ -47,7 +47,7 @@ class PeerAlerts:
     clocks: PeerClocks
 
     def __post_init__(self) -> None:
-        self._me = self.node.member.id
+        self._id = self.node.member.id
         # When each current member was first seen in the cluster configuration.
         self._member_since: dict[str, float] = {}
         # The kinds of alert that can be evaluated only over a connection to their subject.
@@ -59,7 +59,7 @@ class PeerAlerts:
 
     def needs_connection(self, kind: str, subject: str) -> bool:
         """Return whether the alert is about another member that must reconnect to resolve it."""
-        is_peer = subject != self._me and self.node.member.configuration.find(subject) is not None
+        is_peer = subject != self._id and self.node.member.configuration.find(subject) is not None
         return is_peer and kind in self._peer_kinds and subject not in self.node.transport.peers
 
     def add_member_alerts(self, rows: AlertsByKey, now: float, differing: Collection[str]) -> None:
@@ -76,7 +76,7 @@ class PeerAlerts:
         self._add_config_alerts(rows, members, differing)
         rows.update(((Kind.RAFT_CLOCK, peer), text) for peer, text in self.clocks.alerts())
         for server in configuration.members:
-            if server.id != self._me:
+            if server.id != self._id:
                 self._add_polled_alerts(rows, server.id)
                 self._add_unreachable_alert(rows, server, now)
         self._add_connection_alerts(rows)
@@ -95,17 +95,17 @@ class PeerAlerts:
         if member.role != "leader":
             return
         failure = self.failures.latest(peer.id) or ConnectionFailure("reason unknown", False)
-        last_reply_at = member.replication.heard_at(peer.id)
+        last_reply_at = member.replication.replied_at(peer.id)
         since_mono = self._member_since[peer.id] if last_reply_at is None else last_reply_at
         if (
             not failure.responded
-            and now - max(self.leader_changes.elected_at, since_mono) > CONTACT_S_MAX
+            and now - max(self.leader_changes.elected_at, since_mono) > UNREACHABLE_ALERT_S
         ):
             alerts[Kind.RAFT_SILENT, peer.id] = alert_text.unreachable_member_alert(
                 peer.id,
                 peer.address,
                 failure.reason,
-                self._me,
+                self._id,
                 reachable_from=self.liveness.peers_reaching(peer.id),
                 is_clone_running=peer.id in self.failures.clones,
                 known_step=failure.step,
@@ -154,13 +154,13 @@ class PeerAlerts:
 
     def _config_difference_alert(self, peer: str, digest: str, peers: Sequence[str]) -> AlertText:
         """Return the alert about ``peer``, which also stands for the others among ``peers``."""
-        local_id, leader, own_digest = self._me, self.node.member.leader, self.members.digest
+        local_id, leader, own_digest = self._id, self.node.member.leader, self.members.digest
         leader_info = self.members.software.get(leader or "")
         outlier, others = join_words(peers), local_id
         if leader != local_id and leader_info and leader_info.digest == digest:
             outlier, others = others, outlier
         sentence = f"the configuration of {outlier} differs from that of {others}"
-        if difference := self.poller.difference(peer, digest, own_digest):
+        if difference := self.poller.describe_difference(peer, digest, own_digest):
             sentence += f": {difference}"
         step = "give all members the same configuration, then run dnslbctl reload on each"
         if leader in (local_id, *peers):
@@ -183,7 +183,7 @@ class PeerAlerts:
             self._no_tolerance_since, self._no_tolerance_alert = now, None
         elif len(self.liveness.connected_voters()) < majority(len(voters)):
             pass  # The quorum is already lost, and this member is about to step down.
-        elif now - self._no_tolerance_since > RESERVE_S:
+        elif now - self._no_tolerance_since > NO_TOLERANCE_ALERT_S:
             refused = (voter for voter in sorted(voters) if (Kind.RAFT_REFUSED, voter) in alerts)
             rejected = [voter for voter in refused if self.failures.refusals[voter][1].responded]
             self._no_tolerance_alert = alert_text.no_failure_tolerance_alert(
@@ -195,11 +195,11 @@ class PeerAlerts:
     def keep_unresolved_member_alerts(self, alerts: AlertsByKey, now: float) -> None:
         """Keep the alerts about unreachable members while no leader can confirm or resolve them.
 
-        Only a leader raises them, and a new one only after `CONTACT_S_MAX`. Dropping them in
+        Only a leader raises them, and a new one only after `UNREACHABLE_ALERT_S`. Dropping them in
         between would report a member that is still down as recovered.
         """
         member, leader_age_s = self.node.member, now - self.leader_changes.elected_at
-        if member.leader is None or leader_age_s <= CONTACT_S_MAX + 2 * UPDATE_INTERVAL_S:
+        if member.leader is None or leader_age_s <= UNREACHABLE_ALERT_S + 2 * UPDATE_INTERVAL_S:
             responsive_peers = {*self.liveness.responsive_peers(), member.leader}
             for peer, alert in self._unreachable_alerts.items():
                 if peer not in responsive_peers and member.configuration.find(peer) is not None:
@@ -207,5 +207,5 @@ class PeerAlerts:
         self._unreachable_alerts = {
             peer: alert
             for (kind, peer), alert in alerts.items()
-            if kind == Kind.RAFT_SILENT and peer != self._me
+            if kind == Kind.RAFT_SILENT and peer != self._id
         }

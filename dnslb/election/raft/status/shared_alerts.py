@@ -11,7 +11,7 @@ from dnslb.advice.long_ttl import LONG_TTL
 from dnslb.api.alert_kinds import Kind, PeerKind
 from dnslb.election.raft.alert_text import AlertsByKey, AlertText
 from dnslb.election.raft.network.peer_messages import (
-    ALERT_FACTS,
+    ALERT_FACTS_FEATURE,
     ALERTS_MAX,
     Alert,
     LeaderAlerts,
@@ -54,7 +54,7 @@ class SharedAlerts:
         # The leader whose alerts are shown, and the keys of those alerts.
         self._shown_for_leader: tuple[str | None, set[tuple[str, str]]] = (None, set())
         # When the leader last changed while its alerts were shown, and the keys of those alerts.
-        self._left_by_leader: tuple[float, set[tuple[str, str]]] = (-math.inf, set())
+        self._former_leader_alerts: tuple[float, set[tuple[str, str]]] = (-math.inf, set())
         self._name_dropped = trio.Event()
 
     async def wait_for_dropped_name(self) -> None:
@@ -62,7 +62,7 @@ class SharedAlerts:
         await self._name_dropped.wait()
         self._name_dropped = trio.Event()
 
-    def set_own(self, alerts: Sequence[StatusAlert]) -> None:
+    def set_own_alerts(self, alerts: Sequence[StatusAlert]) -> None:
         """Replace this member's alerts."""
         if (
             self._last_sent
@@ -86,7 +86,7 @@ class SharedAlerts:
         )[:ALERTS_MAX]
         self._last_sent = {peer: entry for peer, entry in self._last_sent.items() if peer in peers}
         for peer in peers:
-            with_facts = self._poller.has_feature(peer, ALERT_FACTS)
+            with_facts = self._poller.has_feature(peer, ALERT_FACTS_FEATURE)
             if self._last_sent.get(peer) != (alerts, with_facts):
                 self._last_sent[peer] = alerts, with_facts
                 self._send(peer, _to_message(alerts, wall, with_facts=with_facts))
@@ -111,7 +111,7 @@ class SharedAlerts:
         member, (sender, theirs) = self._node.member, self._received_alerts
         leader, shown_keys = self._shown_for_leader
         if shown_keys and leader != member.leader:
-            self._left_by_leader = (now, shown_keys)
+            self._former_leader_alerts = (now, shown_keys)
         is_current = member.role != "leader" and sender == member.leader
         added = {key: alert for key, alert in theirs.items() if is_current and key not in alerts}
         if now - elected_at < _NEW_LEADER_SETTLE_S:
@@ -122,7 +122,7 @@ class SharedAlerts:
 
     def ended_with_leader(self, kind: str, subject: str) -> bool:
         """Return whether the alert came from a leader that has only just been replaced or lost."""
-        ended_at, keys = self._left_by_leader
+        ended_at, keys = self._former_leader_alerts
         return (kind, subject) in keys and self._node.clock.now().mono - ended_at < _LEADER_CHANGE_S
 
 
@@ -137,7 +137,7 @@ def _to_message(
     """Return the message that sends the leader's alerts to a peer.
 
     Set ``with_facts``, which includes each alert's `AlertFacts`, only if the peer has announced the
-    feature `ALERT_FACTS`.
+    feature `ALERT_FACTS_FEATURE`.
     """
     if not with_facts:
         return LeaderAlerts(tuple(_to_alert(alert, wall) for alert in alerts))
@@ -175,7 +175,7 @@ def _to_alert(alert: StatusAlert, wall: float) -> Alert:
 def _to_shared(facts: AlertFacts | None) -> SharedFacts | None:
     if facts is None:
         return None
-    return SharedFacts(facts.held, facts.name, facts.names, facts.server, facts.command)
+    return SharedFacts(facts.held_ids, facts.name, facts.names, facts.server, facts.command)
 
 
 def _from_shared(facts: SharedFacts | None) -> AlertFacts | None:

@@ -15,7 +15,7 @@ from dnslb.model.election.cluster import Backup, ClusterCommand, ClusterReply
 from dnslb.model.operator_commands import OperatorState
 from dnslb.model.state.stored_state import StoredState
 
-CONFIRM_S_MAX = 3.0
+CONFIRM_TIMEOUT_S = 3.0
 """The time allowed to confirm that this member is up to date; less than the client's timeout."""
 
 Execute = Callable[[ClusterCommand], Awaitable[ClusterReply]]
@@ -59,15 +59,15 @@ async def _staleness_reason(node: RaftNode, execute: Execute) -> str | None:
     barrier: an empty log entry that commits after all earlier ones, and that every release
     supports.
     """
-    reason = f"no leader confirmed within {CONFIRM_S_MAX:g} s that this member is up to date"
-    with trio.move_on_after(CONFIRM_S_MAX):
+    reason = f"no leader confirmed within {CONFIRM_TIMEOUT_S:g} s that this member is up to date"
+    with trio.move_on_after(CONFIRM_TIMEOUT_S):
         try:
             reply = await execute(ClusterCommand("barrier", (), "snapshot save"))
         except CommandRefused as refusal:
             return str(refusal).rstrip(".")
         index = reply.values["index"]
         assert isinstance(index, int)
-        reason = f"{node.member.id} did not catch up with the leader within {CONFIRM_S_MAX:g} s"
+        reason = f"{node.member.id} did not catch up with the leader within {CONFIRM_TIMEOUT_S:g} s"
         while node.member.applied_index < index:
             await node.wait_event()
         return None

@@ -23,7 +23,7 @@ from dnslb.compat.stored_state import (
     encode_flaps,
     encode_places,
 )
-from dnslb.model.balancers.provider_suffix_rules import PLACE_OF_ALL
+from dnslb.model.balancers.provider_suffix_rules import ALL_ZONES_KEY
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.stored_state import (
     Checkpoint,
@@ -112,10 +112,10 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
         loss_ages = {m: None if age_s is None else age_s - past_s for m, age_s in self.lost.items()}
         guard = GuardMemory(
             self._window(old_guard.window),
-            _merged(old_guard.held, held_updates),
-            _merged(old_guard.flaps, flaps),
+            _apply_changes(old_guard.held, held_updates),
+            _apply_changes(old_guard.flaps, flaps),
             self.episodes,
-            _merged(old_guard.lost, loss_ages),
+            _apply_changes(old_guard.lost, loss_ages),
             kept_out,
         )
         return RecordDecisions(self.owned, guard, *decode_places(self.places)).apply(checkpoint)
@@ -233,7 +233,7 @@ def _order_zone_locations(locations: Mapping[str, str]) -> dict[str, str]:
 
     def rank(item: tuple[str, str]) -> int:
         zone, location = item
-        return 1 if zone == PLACE_OF_ALL else 0 if location else 2
+        return 1 if zone == ALL_ZONES_KEY else 0 if location else 2
 
     return dict(sorted(locations.items(), key=rank))
 
@@ -271,7 +271,7 @@ def _changes(
     return {key: None for key in old if key not in new} | updates
 
 
-def _merged(base: Mapping[Any, Any], changes: Mapping[Any, Any]) -> Mapping[Any, Any]:
+def _apply_changes(base: Mapping[Any, Any], changes: Mapping[Any, Any]) -> Mapping[Any, Any]:
     if not changes:
         return base
     merged = {**base, **changes}

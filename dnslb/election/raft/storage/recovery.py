@@ -24,7 +24,7 @@ from dnslb.election.raft.consensus.log import (
     configuration_change,
     configuration_command,
 )
-from dnslb.election.raft.storage.state_machine import DELTA_SINCE, ReplicatedStateMachine
+from dnslb.election.raft.storage.state_machine import DELTA_VERSION, ReplicatedStateMachine
 from dnslb.election.state_codec import SavedState
 from dnslb.errors import CommandRefused
 
@@ -144,7 +144,7 @@ def restore(saved: SavedState, server: RaftServer, *, cluster_id: str, epoch: in
     zones = {rrset.zone for rrset in checkpoint.owned.values()} | checkpoint.places.keys()
     machine = ReplicatedStateMachine()
     machine.state, machine.marked_zones = saved.state, frozenset(zones)
-    machine.version_in_use, machine.composed_wall = DELTA_SINCE, saved.guard_wall
+    machine.version_in_use, machine.composed_wall = DELTA_VERSION, saved.guard_wall
     configuration = RaftConfiguration(cluster_id, epoch, (server,))
     entry = bootstrap_entry(configuration)
     index = entry.position

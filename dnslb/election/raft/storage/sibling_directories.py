@@ -26,7 +26,7 @@ class SiblingMember(NamedTuple):
     id: str
     address: str
     directory: Path
-    used_at: float
+    modified_at: float
     """When this member's Raft database was last modified, as a Unix time."""
 
 
@@ -40,11 +40,11 @@ def sibling_members(raft_dir: Path) -> Iterator[SiblingMember]:
     except OSError:
         return
     for directory in (raft_dir / name for name in names):
-        if is_file(directory / DATABASE_NAME) and (sibling := _read(directory)) is not None:
+        if is_file(directory / DATABASE_NAME) and (sibling := _read_sibling(directory)) is not None:
             yield sibling
 
 
-def _read(directory: Path) -> SiblingMember | None:
+def _read_sibling(directory: Path) -> SiblingMember | None:
     try:
         used_at = max(path.stat().st_mtime for path in directory.glob(f"{DATABASE_NAME}*"))
         with tempfile.TemporaryDirectory() as temp_dir:
@@ -66,7 +66,7 @@ def previous_member_id(raft_dir: Path, address: str) -> str | None:
     The result is cached, so that a configuration reload gets the same id.
     """
     matches = [sibling for sibling in sibling_members(raft_dir) if sibling.address == address]
-    return max(matches, key=lambda sibling: sibling.used_at).id if matches else None
+    return max(matches, key=lambda sibling: sibling.modified_at).id if matches else None
 
 
 def last_stopped_sibling(directory: Path) -> SiblingMember | None:
@@ -75,4 +75,4 @@ def last_stopped_sibling(directory: Path) -> SiblingMember | None:
     It may be this member under an earlier name.
     """
     found = [entry for entry in sibling_members(directory.parent) if not is_in_use(entry.directory)]
-    return max(found, key=lambda sibling: sibling.used_at, default=None)
+    return max(found, key=lambda sibling: sibling.modified_at, default=None)

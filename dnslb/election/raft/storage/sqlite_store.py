@@ -145,7 +145,7 @@ class SqliteStore:
                 execute(f"pragma user_version = {FORMAT_VERSION}")
                 self._write_hard_state(secrets.token_hex(8), HardState())
             elif application_id != APPLICATION_ID:
-                raise StoreError(f"{self.path} is another program's database: {_advice()}")
+                raise StoreError(f"{self.path} is another program's database: {_recovery_advice()}")
             [version] = execute("pragma user_version").fetchone()
             if version == FORMAT_VERSION:
                 for statement in filter(str.strip, _RUNS_SCHEMA.split(";")):
@@ -226,7 +226,7 @@ class SqliteStore:
             raise self._corruption_error(str(e)) from e
 
     def _corruption_error(self, reason: str) -> StoreError:
-        return StoreError(f"The Raft store {self.path} is damaged: {reason}. {_advice()}")
+        return StoreError(f"The Raft store {self.path} is damaged: {reason}. {_recovery_advice()}")
 
     def has_run(self, run: str) -> bool:
         return run in self._run_ids
@@ -490,7 +490,7 @@ def _find_inconsistency(member: StoredMember) -> str | None:
     return None
 
 
-def _advice() -> str:
+def _recovery_advice() -> str:
     return (
         "dnslb never resets the store automatically, because it may hold an election vote or "
         "the only copy of recent changes. If the other members have a leader, run 'dnslbctl "

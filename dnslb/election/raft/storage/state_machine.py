@@ -66,13 +66,13 @@ COMMAND_VERSION = 6
 Increment it for every new kind of command or field, and update `_required_version`. A leader
 proposes only commands that all members have announced support for (`safety.md` 5.5).
 """
-PLAIN_ADDRESSES_SINCE = 5
+AUTO_CHECKS_VERSION = 5
 """The first Raft command version that supports auto-detected checks.
 
 These checks are encoded as if they were discovered endpoints. Version 4 can read that encoding, so
 members can still be rolled back to it.
 """
-CNAME_SINCE = 6
+CNAME_VERSION = 6
 """The first Raft command version whose members can fail over between CNAME targets.
 
 No command requires this version: older members store a CNAME like any other RRset, and never write
@@ -121,7 +121,7 @@ _KINDS: dict[str, type[_Encoded]] = {
     "put-in-force": ActivateConfig,
     "settle": StoredSettlement,
 }
-DELTA_SINCE = 4
+DELTA_VERSION = 4
 """The first Raft command version that records decisions as diffs and splits large commands.
 
 It also added the zones' locations and the addresses withdrawn as unhealthy to the recorded
@@ -134,10 +134,10 @@ The leader can propose such commands without waiting for each member to announce
 member that was just added therefore never keeps the leader from storing the active configuration.
 """
 _MIN_VERSION_BY_KIND = {
-    "decided": DELTA_SINCE,
-    "found": DELTA_SINCE,
-    "incidents": DELTA_SINCE,
-    "part": DELTA_SINCE,
+    "decided": DELTA_VERSION,
+    "found": DELTA_VERSION,
+    "incidents": DELTA_VERSION,
+    "part": DELTA_VERSION,
     "put-in-force": 2,
 }
 """The command version that introduced each kind of command; 1 for those not listed."""
@@ -223,12 +223,12 @@ def _required_version(change: ReplicatedChange) -> int:
     if isinstance(change, RecordDecisions):
         guard = change.guard
         has_new_fields = change.places or change.naming or guard.lost or guard.kept_out
-        return DELTA_SINCE if has_new_fields else 1
+        return DELTA_VERSION if has_new_fields else 1
     return _MIN_VERSION_BY_KIND.get(_NAMES[type(_encode_change(change))], 1)
 
 
 def without_new_fields(changes: tuple[ReplicatedChange, ...]) -> tuple[ReplicatedChange, ...]:
-    """Strip the fields that members older than `DELTA_SINCE` cannot read.
+    """Strip the fields that members older than `DELTA_VERSION` cannot read.
 
     This lets the cluster keep recording decisions during a rolling upgrade.
     """
@@ -396,7 +396,7 @@ class ReplicatedStateMachine:
         return state
 
     def as_diff(self, record: RecordDecisions) -> DecisionStep:
-        """Return ``record`` as a diff against the current state. Requires `DELTA_SINCE`."""
+        """Return ``record`` as a diff against the current state. Requires `DELTA_VERSION`."""
         return diff_decisions(record, self.state.checkpoint.guard, since_wall=self.composed_wall)
 
     def save(self) -> Callable[[], bytes]:
@@ -512,7 +512,7 @@ class RaftStateStore:
         adds_checks = any(
             isinstance(change, RecordAutoChecks) and any(change.ways.values()) for change in changes
         )
-        if adds_checks and (older_members := self._node.members_older_than(PLAIN_ADDRESSES_SINCE)):
+        if adds_checks and (older_members := self._node.members_older_than(AUTO_CHECKS_VERSION)):
             raise StoreError(
                 "Auto-detected checks cannot be saved, because the dnslb version on "
                 f"{', '.join(older_members)} is too old to support them: upgrade dnslb there."
@@ -527,7 +527,7 @@ class RaftStateStore:
     ) -> Iterable[tuple[ReplicatedChange, ...]]:
         """Convert the changes into a sequence of commands that all members support."""
         machine = self._machine
-        if self._node.members_lacking_version(DELTA_SINCE, machine.version_in_use):
+        if self._node.members_lacking_version(DELTA_VERSION, machine.version_in_use):
             return commands_for_older_members(changes)
         if len(changes) == 1 and isinstance(changes[0], RecordDecisions):
             return ((step,) for step in machine.as_diff(changes[0]).split(wall))
@@ -545,9 +545,9 @@ class RaftStateStore:
         proposer, base_version = self._nonce, max(self._machine.version_in_use, BASELINE_VERSION)
         parts: tuple[bytes, ...] = (to_bytes(changes, proposer=proposer, wall=wall),)
         version = version_needed(changes)
-        if not self._node.members_lacking_version(DELTA_SINCE, base_version):
+        if not self._node.members_lacking_version(DELTA_VERSION, base_version):
             parts = split_command(parts[0], by=proposer, wall=wall)
-            version = version if len(parts) == 1 else DELTA_SINCE
+            version = version if len(parts) == 1 else DELTA_VERSION
         try:
             result = await await_outcome(
                 self._node, lambda: self._node.propose(*parts, version=version, in_use=base_version)

@@ -30,9 +30,9 @@ from dnslb.net.dns.resolver import SystemResolver
 from dnslb.sources.prober.checks.web.http import CheckServices
 from dnslb.sources.prober.result import CheckResult, failed, not_checked
 
-WAIT_S = 1.0
+LOOKUP_WAIT_S = 1.0
 """How long checks wait for a lookup. After that they use the previous result, if there is one."""
-LOOKUPS_MAX = 20
+PARALLEL_LOOKUPS_MAX = 20
 """The maximum number of concurrent lookups."""
 ADDRESSES_MAX = 16
 """The maximum number of addresses that are checked per address family."""
@@ -61,7 +61,7 @@ class _Host:
     expires_at: float = -math.inf
     refresh_done: trio.Event | None = None
     """Set when the lookup in flight ends; None if there is no such lookup."""
-    waits_until: float = -math.inf
+    wait_deadline: float = -math.inf
     queried_at: float = -math.inf
     """When the lookup that produced ``resolution`` started."""
     failing_since: float | None = None
@@ -84,7 +84,7 @@ class HostAddresses:
 class TargetResolver:
     """Resolves the host names of CNAME checks, and caches each result for its TTL.
 
-    Lookups run in ``nursery``, so that a slow resolver delays no check for longer than `WAIT_S`.
+    Lookups run in ``nursery``, so that a slow resolver delays no check for longer than `LOOKUP_WAIT_S`.
     Without a nursery, `find` waits for each lookup to end.
     """
 
@@ -93,7 +93,7 @@ class TargetResolver:
     ) -> None:
         self._nursery = nursery
         self._resolver = resolver or SystemResolver()
-        self._limiter = trio.CapacityLimiter(LOOKUPS_MAX)
+        self._limiter = trio.CapacityLimiter(PARALLEL_LOOKUPS_MAX)
         self._hosts: dict[str, _Host] = {}
         self._by_server: dict[tuple[str, int], HostAddresses] = {}
         # For each published name, its targets and the host and port at which each is checked.
@@ -131,7 +131,7 @@ class TargetResolver:
         lookup = await self._resolve(target, waiting)
         if name in lookup.aliases:
             target_name = target.removesuffix(".")
-            return _unresolved(f"{target_name} points back to {name}, which would be a CNAME loop")
+            return _dns_failure(f"{target_name} points back to {name}, which would be a CNAME loop")
         if result := await self._find_wildcard_loop(name, target, lookup, waiting):
             return result
         if result := await self._result_without_addresses(name, target, lookup, waiting):
@@ -159,7 +159,7 @@ class TargetResolver:
         if not lookup.error:
             if lookup.addresses:
                 return None
-            return _unresolved(f"{host.removesuffix('.')} has no A or AAAA record")
+            return _dns_failure(f"{host.removesuffix('.')} has no A or AAAA record")
         cached_host = self._hosts.get(host, _Host())
         failing_since = cached_host.failing_since
         if failing_since is None or not await self._resolves_any(name, failing_since, wait_scope):
@@ -167,7 +167,7 @@ class TargetResolver:
         # Another target resolves, but the resolver may have only just recovered. Report this host
         # as down only if a later lookup of it fails too.
         elif cached_host.queried_at > cached_host.others_resolved_at.setdefault(name, mono_s()):
-            return _unresolved(f"{host.removesuffix('.')} {lookup.error}")
+            return _dns_failure(f"{host.removesuffix('.')} {lookup.error}")
         return not_checked(f"{host.removesuffix('.')} {lookup.error}")
 
     async def _resolves_any(self, name: str, since: float, waiting: _WaitScope) -> bool:
@@ -208,7 +208,7 @@ class TargetResolver:
                 published_aliases = (await self._resolve(f"{name}.", wait_scope)).aliases[:1]
                 leads_to = subdomain_resolution.aliases[0]
                 if leads_to in published_aliases or f"{leads_to}." in self._targets.get(name, ()):
-                    return _unresolved(
+                    return _dns_failure(
                         f"{alias} has no record of its own and resolves through the wildcard "
                         f"{name}, which would be a CNAME loop"
                     )
@@ -224,10 +224,10 @@ class TargetResolver:
             return await self._look_up(name)
         host, now = self._hosts.setdefault(name, _Host()), mono_s()
         if host.refresh_done is None and now >= host.expires_at:
-            host.refresh_done, host.waits_until = trio.Event(), now + WAIT_S
+            host.refresh_done, host.wait_deadline = trio.Event(), now + LOOKUP_WAIT_S
             self._nursery.start_soon(self._refresh, name, host, host.refresh_done)
-        if host.refresh_done is not None and now < host.waits_until:
-            with wait_scope(), trio.move_on_at(host.waits_until):
+        if host.refresh_done is not None and now < host.wait_deadline:
+            with wait_scope(), trio.move_on_at(host.wait_deadline):
                 await host.refresh_done.wait()
         return host.resolution or _Resolution(error="is still being looked up")
 
@@ -264,7 +264,7 @@ class TargetResolver:
         return _Resolution(addresses, response.aliases, ttl_s=response.ttl_s)
 
 
-def _unresolved(text: str) -> CheckResult:
+def _dns_failure(text: str) -> CheckResult:
     return CheckResult(False, Reason("unresolved", bounded_message(text)))
 
 

@@ -25,7 +25,7 @@ from dnslb.sources.prober.result import (
     immediate_error_result,
 )
 
-ATTEMPTS = 3
+QUERY_ATTEMPTS = 3
 """How often the query is sent within the timeout, so that one lost packet fails no check."""
 _DATAGRAM_BYTES_MAX = 4096
 _RECURSION_AVAILABLE = 0x0080
@@ -57,7 +57,7 @@ async def check(monitor: Monitor) -> CheckResult:
             except OSError as error:
                 return immediate_error_result(error.errno or 0)
             try:
-                with trio.move_on_after(monitor.timeout_s / ATTEMPTS):
+                with trio.move_on_after(monitor.timeout_s / QUERY_ATTEMPTS):
                     return _evaluate(await _receive(sock, request), request, name)
             except OSError as error:  # an ICMP error, such as "port unreachable"
                 return delayed_error_result(error.errno or 0)

@@ -13,7 +13,7 @@ from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.exec_check import CRITICAL, OK, WARNING
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.sanitize_text import bounded_message
-from dnslb.net.system.subprocesses import run_command, without_secrets
+from dnslb.net.system.subprocesses import run_command, safe_environment
 from dnslb.sources.prober.result import SUCCESS, CheckResult, failed, not_checked
 
 CONCURRENCY_MAX = 16
@@ -28,7 +28,7 @@ async def check(monitor: Monitor) -> CheckResult:
     program = monitor.arguments[0]
     try:
         outcome = await run_command(
-            monitor.arguments, math.inf, environment=without_secrets(os.environ)
+            monitor.arguments, math.inf, environment=safe_environment(os.environ)
         )
     except (OSError, ValueError) as error:
         reason = (error.strerror if isinstance(error, OSError) else None) or str(error)

@@ -19,7 +19,7 @@ from dnslb.sources.prober.result import (
     not_checked,
 )
 
-ATTEMPTS = 3
+ECHO_ATTEMPTS = 3
 """How often a request is sent within the timeout, so that one lost packet fails no check."""
 PING_NOT_ALLOWED = not_checked(
     "ping is not allowed for this process; add its group to the sysctl net.ipv4.ping_group_range"
@@ -27,13 +27,13 @@ PING_NOT_ALLOWED = not_checked(
 _HEADER_BYTES = 8
 _PAYLOAD_BYTES = 16
 # The address family, the protocol, and the type of an echo request (RFC 792 and 4443).
-_IPV4 = socket.AF_INET, socket.IPPROTO_ICMP, 8
-_IPV6 = socket.AF_INET6, socket.IPPROTO_ICMPV6, 128
+_ICMPV4_PARAMS = socket.AF_INET, socket.IPPROTO_ICMP, 8
+_ICMPV6_PARAMS = socket.AF_INET6, socket.IPPROTO_ICMPV6, 128
 
 
 async def check(monitor: Monitor) -> CheckResult:
     """Run one check. The caller enforces the timeout."""
-    family, protocol, echo_type = _IPV6 if ":" in monitor.host else _IPV4
+    family, protocol, echo_type = _ICMPV6_PARAMS if ":" in monitor.host else _ICMPV4_PARAMS
     try:
         sock = trio.socket.socket(family, socket.SOCK_DGRAM, protocol)
     except PermissionError:
@@ -43,7 +43,7 @@ async def check(monitor: Monitor) -> CheckResult:
     with sock:
         try:
             await sock.connect((monitor.host, 0))
-            return await _exchange(sock, echo_type, monitor.timeout_s / ATTEMPTS)
+            return await _exchange(sock, echo_type, monitor.timeout_s / ECHO_ATTEMPTS)
         except OSError as error:
             return immediate_error_result(error.errno or 0)
 

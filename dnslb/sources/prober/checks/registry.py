@@ -40,7 +40,7 @@ from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.checks.web.http import CheckServices, RequestTarget, TrustStore
 from dnslb.sources.prober.result import ALWAYS_HEALTHY, CheckResult, Progress, timed_out
 
-Runner = Literal["task", "command", "constant", "epoll-tcp", "epoll-http"]
+RunnerKind = Literal["task", "command", "constant", "epoll-tcp", "epoll-http"]
 """How the prober runs a check. A new network protocol uses ``task``.
 
 - ``task``: `CheckType.run` in a trio task.
@@ -101,7 +101,7 @@ class CheckType:
 
     run: Callable[[Monitor, CheckContext], Awaitable[CheckResult]]
     """Runs one check. The caller enforces the timeout by cancelling it."""
-    runner: Runner
+    runner: RunnerKind
     diagnose: Diagnose | None
     needs_trust: bool
     """Whether the check may verify certificates, so that CA certificates must be loaded first."""
@@ -157,7 +157,7 @@ def _check_type(protocol: Protocol) -> CheckType:
             )
         case "none":
             return CheckType(
-                run=_check_nothing,
+                run=_always_healthy,
                 runner="constant",
                 diagnose=None,
                 needs_trust=False,
@@ -218,7 +218,7 @@ def _check_http(monitor: Monitor, context: CheckContext) -> Awaitable[CheckResul
     )
 
 
-async def _check_nothing(_monitor: Monitor, _context: CheckContext) -> CheckResult:
+async def _always_healthy(_monitor: Monitor, _context: CheckContext) -> CheckResult:
     return ALWAYS_HEALTHY
 
 
@@ -269,6 +269,6 @@ async def check_once(monitor: Monitor, context: CheckContext) -> CheckResult:
             return resolution
         context = context._replace(host=resolution)
     progress = Progress()
-    with trio.move_on_after(monitor.limit_s):
+    with trio.move_on_after(monitor.time_limit_s):
         return await check_type_of(monitor).run(monitor, context._replace(progress=progress))
-    return progress.failure or timed_out(monitor.limit_s)
+    return progress.failure or timed_out(monitor.time_limit_s)

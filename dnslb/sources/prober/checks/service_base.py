@@ -29,7 +29,7 @@ from dnslb.sources.prober.checks.spoken_protocols import SeenProtocols, ServerKe
 from dnslb.sources.prober.checks.web.http import CheckServices
 from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult, not_checked
 
-TIMEOUT_SHARE = 0.8
+SOFT_TIMEOUT_FRACTION = 0.8
 """After this fraction of its timeout, a check gives up optional waits, such as for the server to
 close the connection, so that they cannot make it time out.
 """
@@ -71,7 +71,7 @@ def quote_error(text: bytes) -> str:
     return f'"{bounded_message(text.decode(errors="replace"))[:_QUOTED_LENGTH_MAX]}"'
 
 
-def passes_despite(error: str) -> CheckResult:
+def tolerated_error(error: str) -> CheckResult:
     """Return the result for an error that does not show that the server cannot serve."""
     return CheckResult(True, Reason("service-error", error))
 
@@ -114,7 +114,7 @@ class ServerStates:
         self._states: dict[ServerKey, ServerState] = {}
 
     def state_for(self, monitor: Monitor) -> ServerState:
-        key = key_of(monitor)
+        key = server_key(monitor)
         if (state := self._states.get(key)) is None:
             state = self._states[key] = ServerState()
         return state
@@ -128,13 +128,13 @@ class ServerStates:
         self.retain(())
 
 
-def key_of(monitor: Monitor) -> ServerKey:
+def server_key(monitor: Monitor) -> ServerKey:
     return monitor.host, monitor.port, monitor.service
 
 
 def soft_deadline(monitor: Monitor) -> float:
     """Return the time by which a check that starts now should stop its optional waits."""
-    return mono_s() + TIMEOUT_SHARE * monitor.limit_s
+    return mono_s() + SOFT_TIMEOUT_FRACTION * monitor.time_limit_s
 
 
 async def run_exchange(
@@ -145,7 +145,7 @@ async def run_exchange(
     Silence or a foreign response fails the check only if the server has spoken the protocol before;
     the module's docstring explains why.
     """
-    key, why = key_of(session.monitor), "no response in time"
+    key, why = server_key(session.monitor), "no response in time"
     has_responded = key in states.seen_protocols
     session.deadline = until
     with trio.CancelScope(deadline=math.inf if has_responded else until) as session.scope:

@@ -1,6 +1,6 @@
 """The ``tcp`` check, which opens and closes a connection. HTTP checks also connect through here.
 
-Connecting has three steps (`begin`, wait until writable, `finish`), so that `check_runner` can wait
+Connecting has three steps (`start_connect`, wait until writable, `finish_connect`), so that `check_runner` can wait
 for thousands of sockets at once. A successful check ends with `close_gracefully`. All other sockets
 are closed with a reset, which leaves no state behind at either end.
 """
@@ -32,10 +32,10 @@ _RESET_AFTER_CONNECT = frozenset({errno.ECONNRESET, errno.EPIPE})
 _UNPRIVILEGED_PORT_MIN = 1024
 
 
-def begin(host: str, port: int, *, half_open: bool = False) -> socket.socket:
+def start_connect(host: str, port: int, *, half_open: bool = False) -> socket.socket:
     """Start a non-blocking connection to the IP address ``host``, and return the socket.
 
-    Call `finish` once it is writable, and then close it. Raises `CheckFailed`.
+    Call `finish_connect` once it is writable, and then close it. Raises `CheckFailed`.
 
     With ``half_open``, Linux delays the last ACK of the TCP handshake by up to 200 ms. If the
     socket is closed before that, the server's application never sees the connection.
@@ -59,7 +59,7 @@ def begin(host: str, port: int, *, half_open: bool = False) -> socket.socket:
     return sock
 
 
-def finish(sock: socket.socket, port: int) -> CheckResult:
+def finish_connect(sock: socket.socket, port: int) -> CheckResult:
     """Return the result of a connection attempt whose socket has become writable."""
     code = sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
     if code and code not in _RESET_AFTER_CONNECT:
@@ -101,10 +101,10 @@ def close_gracefully(sock: socket.socket, *, leaves_port: bool = True) -> None:
 
 async def connect(host: str, port: int, *, half_open: bool = False) -> socket.socket:
     """Connect and return the socket, which the caller must close. Raises `CheckFailed`."""
-    sock = begin(host, port, half_open=half_open)
+    sock = start_connect(host, port, half_open=half_open)
     try:
         await trio.lowlevel.wait_writable(sock)
-        result = finish(sock, port)
+        result = finish_connect(sock, port)
         if not result.healthy:
             raise CheckFailed(result)
     except BaseException:

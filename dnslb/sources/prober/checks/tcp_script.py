@@ -47,7 +47,7 @@ async def exchange(monitor: Monitor, progress: Progress | None, connection: Conn
         while monitor.has_script and (not connection.buffer or expected not in connection.buffer):
             if connection.buffer and progress is not None:
                 # The text may still arrive, so only the timeout ends the wait.
-                progress.failure = _mismatch(monitor, connection)
+                progress.failure = _mismatch_result(monitor, connection)
             await connection.receive_more()
     except CheckFailed as failure:
         # If the check only half-closes the connection, the server's close is a success: only a
@@ -55,12 +55,12 @@ async def exchange(monitor: Monitor, progress: Progress | None, connection: Conn
         if failure.result == CLOSED and monitor.send == END_OF_INPUT and not expected:
             return b""
         if connection.buffer and failure.result in (CLOSED, RESPONSE_TOO_LONG):
-            raise CheckFailed(_mismatch(monitor, connection)) from failure
+            raise CheckFailed(_mismatch_result(monitor, connection)) from failure
         raise
     return quit_message_for(request, bytes(connection.buffer))
 
 
-def _mismatch(monitor: Monitor, connection: Connection) -> CheckResult:
+def _mismatch_result(monitor: Monitor, connection: Connection) -> CheckResult:
     snippet = excerpt(connection.buffer[:_EXCERPT_BYTES].decode(errors="replace"))
     received_note = f'; received "{snippet}"' if snippet else ""
     return failed(f"the response does not contain {monitor.expect_text[:80]!r}{received_note}")

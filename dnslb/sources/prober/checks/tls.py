@@ -111,5 +111,5 @@ async def run(
         if identity is not None and connection.buffer:
             identity.is_accepted = True
         return SUCCESS
-    is_hang_up = result == CLOSED or result in http.HANG_UPS
+    is_hang_up = result == CLOSED or result in http.DISCONNECT_RESULTS
     return identity.classify_hang_up(result) if identity is not None and is_hang_up else result

@@ -8,13 +8,13 @@ from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks.registry import check_type_of
 
-GRID_S = 0.1
+GRID_STEP_S = 0.1
 """Check start times are rounded to multiples of this, so that one wake-up starts several checks.
 
 A wake-up of the event loop costs more than a check.
 """
 COALESCED_GRID_S = 0.25
-"""With fewer than `FEW_MONITORS`, phases are rounded to this longer step, because waking up the
+"""With fewer than `COALESCE_THRESHOLD`, phases are rounded to this longer step, because waking up the
 event loop then accounts for most of dnslb's CPU use.
 """
 LONE_CHECK_GRID_S = 0.5
@@ -22,7 +22,7 @@ LONE_CHECK_GRID_S = 0.5
 
 A larger batch of such checks neither burdens a server nor has to queue for the CPU.
 """
-FEW_MONITORS = 100
+COALESCE_THRESHOLD = 100
 COALESCED_PER_PORT_MAX = 4
 """The most monitors that one address and port may have for their checks to be started together.
 
@@ -42,7 +42,7 @@ def nth_phase(index: int) -> float:
 
 def coalesced_phase(phase: float, monitor: Monitor, monitors: MonitorList) -> float | None:
     """Round ``phase`` down so that checks start together; None if there are too many for that."""
-    if len(monitors) >= FEW_MONITORS:
+    if len(monitors) >= COALESCE_THRESHOLD:
         return None
     count_on_port = len(monitors.by_host_port[monitor.host, monitor.port])
     if count_on_port > COALESCED_PER_PORT_MAX:

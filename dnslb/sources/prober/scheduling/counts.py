@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 LATENESS_PERIOD_S = 30.0
-LATE_SHARE = 0.1
+MISSED_SHARE_MAX = 0.1
 """The prober counts as falling behind if it skips more than this many scheduled checks per check
 that it starts.
 """
@@ -53,7 +53,7 @@ class LatenessDetector:
         """
         new_starts, missed = counts.started - self._started_total, counts.missed - self._missed
         self._started_total, self._missed = counts.started, counts.missed
-        was_late, self._was_late = self._was_late, missed > LATE_SHARE * new_starts
+        was_late, self._was_late = self._was_late, missed > MISSED_SHARE_MAX * new_starts
         if not (was_late and self._was_late):
             return None
         return (

@@ -26,7 +26,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UP
 from dnslb.sources.prober.checks.registry import CheckType, check_type_of
 from dnslb.sources.prober.result import CheckResult, RunningCheck
-from dnslb.sources.prober.scheduling.cadence import GRID_S, Cadence
+from dnslb.sources.prober.scheduling.cadence import GRID_STEP_S, Cadence
 from dnslb.sources.prober.scheduling.vote import FAILURE_GAP_S, Vote
 
 ProbeState = Literal["idle", "queued", "running", "overrun", "constant", "removed"]
@@ -47,19 +47,19 @@ EARLY_MARGIN_S = 0.002
 
 This saves a fifth of the cost of a check, and does not shift the schedule.
 """
-FOLLOW_UP_S = FAILURE_GAP_S + 1.5 * EARLY_MARGIN_S
+FOLLOW_UP_DELAY_S = FAILURE_GAP_S + 1.5 * EARLY_MARGIN_S
 """The delay (53 ms) before an extra check that confirms a result and may change the vote."""
 RATE_LIMIT_WINDOW_S = 0.25
 """A check that starts within this time after a pass may exceed the server's rate limit."""
 RETRY_S = 0.2
-RETRY_SHARE = 1 / 300
+RETRY_DELAY_FRACTION = 1 / 300
 """The retry delay for an unreachable server, as a fraction of how long it has been down.
 
 `RETRY_S` is the minimum, and so applies for the first minute.
 """
 PAGE_RETRIES = 10
 """How many times per interval an auto-detected page is checked just after it has failed."""
-PAGE_RETRY_SHARE = 1 / 60
+PAGE_RETRY_FRACTION = 1 / 60
 """The retry delay for such a page, as a fraction of how long it has been down."""
 RELOAD_TIMEOUTS = 3
 RELOAD_S_MAX = 3.0
@@ -112,7 +112,7 @@ class Check:
 
     def is_late(self, now: float, stalled_s: float) -> bool:
         """Return whether the check has exceeded the monitor's limit, allowing for local delays."""
-        limit_at = self.deadline_at + self.probe.monitor.limit_s - self.probe.monitor.timeout_s
+        limit_at = self.deadline_at + self.probe.monitor.time_limit_s - self.probe.monitor.timeout_s
         return now > limit_at + self.extension_s(stalled_s) + STALL_S_MIN
 
 
@@ -160,7 +160,7 @@ class Probe:
 
     def __post_init__(self, now: float) -> None:
         first_at = now + self.phase * self.monitor.interval_s
-        self.cadence = Cadence(first_at - first_at % GRID_S, self.monitor.interval_s)
+        self.cadence = Cadence(first_at - first_at % GRID_STEP_S, self.monitor.interval_s)
         self.check_type = check_type_of(self.monitor)
         self.vote, self.check = Vote(self.monitor, now), Check(self, sent_at=now)
         if self.check_type.runner == "constant":
@@ -180,7 +180,7 @@ class Probe:
         self.extra_check_at, self.second_at = NEVER, self._overlapping_retry_at(now)
         return self.cadence.advance(now + EARLY_MARGIN_S)
 
-    def promote(self, second_check: Check, now: float) -> None:
+    def promote_second_check(self, second_check: Check, now: float) -> None:
         """Continue with a running second check, in place of any extra check that is requested."""
         self.transition("start")
         check = self.check
@@ -195,7 +195,7 @@ class Probe:
         self.transition("slot-due")
         return skipped_count
 
-    def end(self, now: float) -> None:
+    def end_check(self, now: float) -> None:
         """End the check in flight, regardless of its outcome."""
         if self.state == "overrun":
             self.extra_check_at = now
@@ -219,9 +219,9 @@ class Probe:
         """Shift the regular slots by ``share`` of the interval; see `Schedule.stagger`."""
         interval_s, due_at = self.monitor.interval_s, self.cadence.next_at
         phase_s = (self.phase + share) % 1.0 * interval_s
-        # Start times are rounded to multiples of `GRID_S`. Give each agent its own offset within
+        # Start times are rounded to multiples of `GRID_STEP_S`. Give each agent its own offset within
         # that step, because agents may share a CPU, and so may the servers that they check.
-        phase_s -= (phase_s - share * GRID_S) % GRID_S
+        phase_s -= (phase_s - share * GRID_STEP_S) % GRID_STEP_S
         self.cadence = Cadence(now + (phase_s - now - ahead_s) % interval_s, interval_s)
         if due_at < self.cadence.next_at:
             self.request_check(due_at)
@@ -231,7 +231,7 @@ class Probe:
 
         The delay can be short, because checks that never arrive put no load on the server.
         """
-        return max(RETRY_S, (now - self.vote.changed_at) * RETRY_SHARE)
+        return max(RETRY_S, (now - self.vote.changed_at) * RETRY_DELAY_FRACTION)
 
     def page_retry_s(self, now: float) -> float:
         """Return the delay before the next check of a page that is down and returns an error.
@@ -239,7 +239,7 @@ class Probe:
         The server handles each of these requests, so the delay grows faster than `retry_s`.
         """
         down_s = now - self.vote.changed_at
-        return max(self.monitor.interval_s / PAGE_RETRIES, down_s * PAGE_RETRY_SHARE)
+        return max(self.monitor.interval_s / PAGE_RETRIES, down_s * PAGE_RETRY_FRACTION)
 
     def _overlapping_retry_at(self, now: float) -> float:
         """Return when to start a second check of a host that is down and unreachable."""
@@ -260,7 +260,7 @@ class Probe:
         if check.handle is None and check.stalled_s == stalled_s:  # It is only just starting.
             return deadline_at + EARLY_MARGIN_S
         if check.is_connected:
-            limit_s = self.monitor.limit_s
+            limit_s = self.monitor.time_limit_s
             if self.vote.value == UP and not self.has_timed_out:
                 limit_s = max(limit_s, min(RELOAD_TIMEOUTS * self.monitor.timeout_s, RELOAD_S_MAX))
             deadline_at = check.began_at + limit_s

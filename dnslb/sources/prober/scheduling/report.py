@@ -43,7 +43,7 @@ class ReportDraft:
         self._probes: Collection[Probe] = ()
         self._unchecked_probes: set[Probe] = set()
         self._is_in_round = True
-        self._early_reports = RateLimit(EARLY_REPORT_RATE_MAX)
+        self._early_report_limit = RateLimit(EARLY_REPORT_RATE_MAX)
 
     @property
     def is_complete(self) -> bool:
@@ -57,8 +57,8 @@ class ReportDraft:
         self._unchecked_probes = self._unchecked_probes.intersection(probes).union(new_probes)
         self._is_in_round &= not self.is_complete
         rate = EARLY_VOTES_RATE / max(len(probes), 1)
-        self._early_reports.rate = min(max(rate, EARLY_REPORT_RATE_MIN), EARLY_REPORT_RATE_MAX)
-        self._early_reports.burst_s = (EARLY_REPORT_BURST - 1) / self._early_reports.rate
+        self._early_report_limit.rate = min(max(rate, EARLY_REPORT_RATE_MIN), EARLY_REPORT_RATE_MAX)
+        self._early_report_limit.burst_s = (EARLY_REPORT_BURST - 1) / self._early_report_limit.rate
 
     def begin_round(self, probes: Collection[Probe]) -> None:
         """Begin a round unless one is in progress, so that rounds end despite frequent stalls."""
@@ -82,8 +82,8 @@ class ReportDraft:
             return
         is_first_sign = index not in self.reasons and not probe.peer_saw_failure
         self.reasons[index] = vote.reason
-        if is_first_sign and not self.is_due and self._early_reports.next_at <= now:
-            self._early_reports.take(now)
+        if is_first_sign and not self.is_due and self._early_report_limit.next_at <= now:
+            self._early_report_limit.take(now)
             self.is_due = True
 
     def expire_votes(self, age_s_max: float, now: float) -> None:

@@ -4,18 +4,18 @@ An idle probe is next checked at its regular slot, or at an extra check if that 
 checks never move the slots, and starting a check clears the request for one. These request one:
 
     event                                         extra check                     see
-    a result leaves the vote failing              `FOLLOW_UP_S` after the last    `_plan_next_check`
+    a result leaves the vote failing              `FOLLOW_UP_DELAY_S` after the last    `_plan_next_check`
                                                   failure that counted
-    a pass leaves it rising, with default rise    after `FOLLOW_UP_S`             `_plan_next_check`
+    a pass leaves it rising, with default rise    after `FOLLOW_UP_DELAY_S`             `_plan_next_check`
     down, and the connection is refused           after `Probe.retry_s`           `_plan_next_check`
     down, and the host is unreachable             after `Probe.retry_s`           `_time_out`
     down, and an auto-detected page is bad        after `Probe.page_retry_s`      `record_result`
-    `AGAIN`, or a first late pass                 after `FOLLOW_UP_S`             `record_result`
-    a check ends that overran a slot              at once                         `Probe.end`
+    `AGAIN`, or a first late pass                 after `FOLLOW_UP_DELAY_S`             `record_result`
+    a check ends that overran a slot              at once                         `Probe.end_check`
     another agent reports a failure               at once                         `recheck_if_up`
     the idle connection is closed                 at once                         `suspect`
     a monitor on the same port fails or recovers  at once                         `_apply_result`
-    startup, a new monitor or a long stall        within about `ROUND_S`          `_check_soon`
+    startup, a new monitor or a long stall        within about `ROUND_DURATION_S`          `_check_soon`
 
 Every result and timeout goes to the probe's `Vote`, except those that `record_result` ignores. Time
 during which the event loop was stalled extends the deadlines, and never counts against an endpoint.
@@ -37,7 +37,7 @@ from dnslb.sources.prober.scheduling.counts import ProberCounts
 from dnslb.sources.prober.scheduling.limits import ConcurrencyLimit, RateLimit
 from dnslb.sources.prober.scheduling.probe import (
     EARLY_MARGIN_S,
-    FOLLOW_UP_S,
+    FOLLOW_UP_DELAY_S,
     IN_FLIGHT,
     NEVER,
     RETRY_S,
@@ -48,7 +48,7 @@ from dnslb.sources.prober.scheduling.report import ReportDraft
 from dnslb.sources.prober.scheduling.timers import Timers
 from dnslb.sources.prober.scheduling.vote import FAILING_STATES, NO_RESPONSE_YET, RISING_STATES
 
-BATCH_MAX = 64
+STARTS_MAX = 64
 """The maximum number of checks started per iteration, which blocks the event loop for a few ms."""
 RECHECK_RATE, RECHECK_BURST = 500.0, 100
 """The limit on rechecks of all monitors together: per second, and at once."""
@@ -59,7 +59,7 @@ Second checks need a burst, because those that start together also come due toge
 """
 PORT_RECHECK_GAP_S = 1.0
 """The minimum time between rechecks of all monitors on a port that refuses connections."""
-ROUND_S, ROUND_RATE = 1.0, 1000.0
+ROUND_DURATION_S, ROUND_RATE = 1.0, 1000.0
 """A round of checks is spread over this time, or longer if it would exceed this rate."""
 ROUND_SPEEDUP_MAX = 10.0
 """During a round, a server receives at most this many times its usual rate of checks."""
@@ -152,7 +152,7 @@ class Schedule:
 
     def _check_soon(self, probes: Collection[Probe], now: float) -> None:
         """Request a check of each probe that is not due within a round, spread out by phase."""
-        round_s = max(ROUND_S, len(probes) / ROUND_RATE)
+        round_s = max(ROUND_DURATION_S, len(probes) / ROUND_RATE)
         by_server = Counter((probe.monitor.host, probe.monitor.port) for probe in probes)
         for probe in probes:
             monitor, due_at = probe.monitor, probe.next_at
@@ -175,7 +175,7 @@ class Schedule:
         """Process everything that is due; return the checks to cancel and the checks to start.
 
         Timeouts are already applied to the votes, and the checks to start already count as in
-        flight. One call starts at most `BATCH_MAX` checks; call again while `next_at` is not in the
+        flight. One call starts at most `STARTS_MAX` checks; call again while `next_at` is not in the
         future.
         """
         checks_to_cancel, self._abandoned_checks = self._abandoned_checks, []
@@ -185,14 +185,14 @@ class Schedule:
         if concurrency.can_dequeue():
             # Alternate which queue goes first, so that neither can take all of the limit.
             probes = concurrency.dequeue(tls_first=self.counts.started % 2 == 1)
-            new_checks = [self._start(next_probe, now) for next_probe in islice(probes, BATCH_MAX)]
-        while len(new_checks) < BATCH_MAX and (probe := timers.pop_unanswered(now)):
+            new_checks = [self._start(next_probe, now) for next_probe in islice(probes, STARTS_MAX)]
+        while len(new_checks) < STARTS_MAX and (probe := timers.pop_unanswered(now)):
             if probe.vote.value == UP:
                 probe.second_at = probe.check.began_at + SLOW_FACTOR * (probe.round_trip_s or 0.0)
                 if probe.second_at <= now:
                     new_checks += self._start_second_check(probe, now)
             timers.set(probe, probe.next_event_at(self.stalled_s))
-        while len(new_checks) < BATCH_MAX and (probe := timers.pop_due(horizon)):
+        while len(new_checks) < STARTS_MAX and (probe := timers.pop_due(horizon)):
             if probe.state == "idle" and concurrency.admits(probe):
                 new_checks.append(self._start(probe, now))
             elif probe.state == "idle":
@@ -226,7 +226,7 @@ class Schedule:
         if concurrency.in_flight > counts.in_flight_peak:  # noqa: PLR1730 (`max` is slow)
             counts.in_flight_peak = concurrency.in_flight
         event_at = probe.next_event_at(self.stalled_s)
-        if is_soon := event_at <= now + FOLLOW_UP_S:
+        if is_soon := event_at <= now + FOLLOW_UP_DELAY_S:
             self._timers.set(probe, event_at)
         if probe.vote.value == UP or not is_soon:
             self._timers.new_checks.append((now, probe))
@@ -282,7 +282,7 @@ class Schedule:
         probe, first_check = check.probe, check.probe.check
         if probe.state in ("queued", "removed"):  # The check was abandoned.
             return
-        if check is not first_check and not self._accept_second(check):
+        if check is not first_check and not self._accept_second_check(check):
             return
         probe.is_unreachable = False
         is_bad_response = result.healthy is False and first_check.is_connected
@@ -293,12 +293,12 @@ class Schedule:
         else:
             round_trip_s = probe.round_trip_s
         if now > check.deadline_at and result.healthy and check.is_late(now, self.stalled_s):
-            result = timed_out(probe.monitor.limit_s) if probe.has_timed_out else RETRY_RESULT
+            result = timed_out(probe.monitor.time_limit_s) if probe.has_timed_out else RETRY_RESULT
             probe.has_timed_out = True
 
         self._end_check(probe, now)
         if result is RETRY_RESULT:
-            probe.request_check(now + FOLLOW_UP_S)
+            probe.request_check(now + FOLLOW_UP_DELAY_S)
             self._timers.set(probe, probe.next_at)
         elif result.healthy is False and probe.is_rate_limited(result):
             probe.suspected_at = NEVER
@@ -312,7 +312,7 @@ class Schedule:
                     self._retry_if_down(probe, probe.page_retry_s(now), now)
                     self._timers.set(probe, probe.next_at)
 
-    def _accept_second(self, check: Check) -> bool:
+    def _accept_second_check(self, check: Check) -> bool:
         """Let a second check supply the result; return False if it has been abandoned."""
         first_check = check.probe.check
         if check.probe.second is check:
@@ -330,13 +330,13 @@ class Schedule:
         probe.has_timed_out, probe.round_trip_s = True, None
         uses_network = probe.check_type.runner != "command"
         probe.is_unreachable = probe.vote.has_passed and uses_network and not check.is_connected
-        timeout = timed_out(monitor.limit_s if check.is_connected else monitor.timeout_s)
+        timeout = timed_out(monitor.time_limit_s if check.is_connected else monitor.timeout_s)
         result = (check.handle and check.handle.failure_so_far) or timeout
         second_check, probe.second = probe.second, None
         checks_to_cancel = self._end_check(probe, now)
         self._apply_result(probe, result, now)
         if second_check and (probe.vote.state in FAILING_STATES or probe.is_unreachable):
-            probe.promote(second_check, now)
+            probe.promote_second_check(second_check, now)
             self._timers.set(probe, probe.next_event_at(self.stalled_s))
         elif second_check:
             self._abandon(second_check)
@@ -352,7 +352,7 @@ class Schedule:
             self._abandon(probe.second)
         if probe.state in IN_FLIGHT:
             self.concurrency.in_flight -= 1
-            probe.end(now)
+            probe.end_check(now)
         return () if handle is None else (handle,)
 
     def _abandon(self, second_check: Check) -> None:
@@ -391,10 +391,10 @@ class Schedule:
     def _plan_next_check(self, probe: Probe, now: float, *, is_refused: bool) -> None:
         vote = probe.vote
         if vote.state in FAILING_STATES:
-            probe.request_check(vote.failed_at + FOLLOW_UP_S)
+            probe.request_check(vote.failed_at + FOLLOW_UP_DELAY_S)
         # Any ``rise`` but the default (2) is meant to take that many regular intervals.
         elif vote.state in RISING_STATES and probe.monitor.rise == Monitor.rise:
-            probe.request_check(now + FOLLOW_UP_S)
+            probe.request_check(now + FOLLOW_UP_DELAY_S)
         # An auto-detected page that has never passed waits for its port check to recover. Otherwise
         # the https checks of servers without https would use up `RETRY_RATE`.
         elif is_refused and (vote.has_passed or not is_page_check(probe.monitor)):

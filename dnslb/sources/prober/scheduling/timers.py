@@ -7,7 +7,7 @@ import itertools
 from collections import deque
 from collections.abc import Collection
 
-from dnslb.sources.prober.scheduling.probe import FOLLOW_UP_S, IN_FLIGHT, NEVER, Probe
+from dnslb.sources.prober.scheduling.probe import FOLLOW_UP_DELAY_S, IN_FLIGHT, NEVER, Probe
 
 _STALE_ENTRIES_MAX = 1000
 
@@ -16,7 +16,7 @@ class Timers:
     """Holds at most one timer per probe, at `Probe.timer_at`.
 
     Moving a timer leaves a stale entry in the heap, which is skipped when popped. Most checks end
-    within `FOLLOW_UP_S`, so a new check is usually only appended to ``new_checks``, which is
+    within `FOLLOW_UP_DELAY_S`, so a new check is usually only appended to ``new_checks``, which is
     cheaper. It gets a timer if it is still running after that time.
     """
 
@@ -45,7 +45,7 @@ class Timers:
         while self.new_checks:
             began_at, probe = self.new_checks[0]
             if probe.state in IN_FLIGHT and probe.check.began_at == began_at:
-                return min(due_at, began_at + FOLLOW_UP_S)
+                return min(due_at, began_at + FOLLOW_UP_DELAY_S)
             self.new_checks.popleft()
         return due_at
 
@@ -59,8 +59,8 @@ class Timers:
         return None
 
     def pop_unanswered(self, now: float) -> Probe | None:
-        """Return the next probe whose only check is still running after `FOLLOW_UP_S`."""
-        while self.new_checks and self.new_checks[0][0] + FOLLOW_UP_S <= now:
+        """Return the next probe whose only check is still running after `FOLLOW_UP_DELAY_S`."""
+        while self.new_checks and self.new_checks[0][0] + FOLLOW_UP_DELAY_S <= now:
             began_at, probe = self.new_checks.popleft()
             if probe.state in IN_FLIGHT and probe.check.began_at == began_at and not probe.second:
                 return probe

@@ -56,7 +56,7 @@ brief blip is ignored.
 """
 NO_RESPONSE_YET = Reason("other", "the current check is still waiting for a response")
 NOT_CHECKED_YET = Reason("other", "not checked yet")
-NOT_CHECKED_LATELY = Reason("other", "the last check result is stale")
+STALE_RESULT = Reason("other", "the last check result is stale")
 
 
 @dataclass(slots=True)
@@ -98,12 +98,12 @@ class Vote:
         if result.healthy:
             self.passed_at = now
             if self.state != "up":
-                self._enter(transitions.on_pass, now)
+                self._enter_state(transitions.on_pass, now)
         elif result.healthy is None:
-            self._enter(transitions.on_inconclusive, now)
+            self._enter_state(transitions.on_inconclusive, now)
         elif self.state not in FAILING_STATES or began_at >= self._failure_began_at + FAILURE_GAP_S:
             self._failure_began_at, self.failed_at = began_at, now
-            self._enter(transitions.on_failure, now)
+            self._enter_state(transitions.on_failure, now)
 
         if self.state == "up":
             self.reason = result.reason if result.reason.is_notice else None
@@ -118,8 +118,8 @@ class Vote:
 
     def expire(self, now: float) -> None:
         """Make a stale vote unknown."""
-        self._enter(TRANSITIONS[self.state].on_inconclusive, now)
-        self.reason, self._diagnosed_reason = NOT_CHECKED_LATELY, None
+        self._enter_state(TRANSITIONS[self.state].on_inconclusive, now)
+        self.reason, self._diagnosed_reason = STALE_RESULT, None
 
     def add_diagnosis(self, reason: Reason, diagnosis: str | Reason) -> None:
         """Append a diagnosed cause to the current ``reason``, or replace that reason with it."""
@@ -127,7 +127,7 @@ class Vote:
             diagnosis = reason._replace(detail=reason.detail + diagnosis)
         self.reason, self._diagnosed_reason = diagnosis, reason
 
-    def _enter(self, state: VoteState, now: float) -> None:
+    def _enter_state(self, state: VoteState, now: float) -> None:
         self._streak = self._streak + 1 if state == self.state else 1
         if state in FAILING_STATES and self._streak >= self.monitor.fall:
             state = "down"

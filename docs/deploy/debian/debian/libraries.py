@@ -34,7 +34,7 @@ AWS_SERVICES = ("route53", "signin", "sso", "sso-oidc", "sts")
 
 dnslb needs no other API description.
 """
-ONLY_KUBERNETES = ("kubernetes", "urllib3")
+KUBERNETES_ONLY_PACKAGES = ("kubernetes", "urllib3")
 _PYTHON_VERSION = f"{sys.version_info.major}.{sys.version_info.minor}"
 
 
@@ -91,7 +91,7 @@ def build_libraries(main: Path, kubernetes: Path, pythons: Collection[str], work
     requirements_by_dir: dict[Path, list[str]] = {site: [], kubernetes: []}
     requirements_by_dir[route53] = project["optional-dependencies"]["route53"]
     for requirement in project["dependencies"]:
-        is_extra = re.match(r"[\w-]+", requirement)[0] in ONLY_KUBERNETES
+        is_extra = re.match(r"[\w-]+", requirement)[0] in KUBERNETES_ONLY_PACKAGES
         requirements_by_dir[kubernetes if is_extra else site].append(requirement)
     pip = Pip(work_dir / "pip")
     for target, requirements in requirements_by_dir.items():

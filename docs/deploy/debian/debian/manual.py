@@ -18,12 +18,12 @@ from dnslb.config.tables.table_keys import LB_KEYS
 from dnslbctl import cli, help_text
 from dnslbctl.usage import raft_usage
 
-_MARKDOWN = ((r"\[(.+?)\]\(.+?\)", r"\1"), (r"`(.+?)`", r"\1"))
+_MARKDOWN_SUBSTITUTIONS = ((r"\[(.+?)\]\(.+?\)", r"\1"), (r"`(.+?)`", r"\1"))
 
 
 def text(source: str) -> str:
     """Escape text as a roff line; see groff(7) for control characters and man(7) for hyphens."""
-    for pattern, replacement in _MARKDOWN:
+    for pattern, replacement in _MARKDOWN_SUBSTITUTIONS:
         source = re.sub(pattern, replacement, source)
     source = source.replace("\\", "\\e").replace("-", "\\-")
     return f"\\&{source}" if source.startswith((".", "'")) else source
@@ -33,7 +33,7 @@ def item(head: str, *body: str) -> Iterator[str]:
     yield from (".TP", f".B {text(head)}", *map(text, body))
 
 
-def block(lines: Iterable[str]) -> Iterator[str]:
+def literal_block(lines: Iterable[str]) -> Iterator[str]:
     yield from (".PP", ".nf", *map(text, lines), ".fi")
 
 
@@ -44,35 +44,35 @@ def page(name: str, section: int, summary: str, body: Iterable[str]) -> str:
     return "\n".join([*head, *body, ".SH FILES", *files, ""])
 
 
-def dnslb_command(command: HelpPage) -> Iterator[str]:
+def command_section(command: HelpPage) -> Iterator[str]:
     yield from (f".SS {text(command.name)}", f".B {text(command.usage)}")
     for paragraph in command.description.split("\n\n"):
         yield from (".PP", text(paragraph))
     if command.takes_daemon_flags:
         yield from (".PP", "The flags of the daemon are listed under FLAGS.")
     for option in command.options:
-        first_line, *extra_lines = option.meaning.splitlines()
+        first_line, *extra_lines = option.help.splitlines()
         yield from item(format_option(option), first_line)
         for line in extra_lines:
             yield from (".br", text(line))
-    yield from block(["Example:", *(f"  {example}" for example in command.examples)])
+    yield from literal_block(["Example:", *(f"  {example}" for example in command.examples)])
 
 
-def dnslb() -> Iterator[str]:
+def dnslb_page() -> Iterator[str]:
     yield from (".SH SYNOPSIS", ".B dnslb", "COMMAND [OPTIONS]", ".br", ".B dnslb", "[FLAGS]")
     yield from (".SH DESCRIPTION", "Without a command, dnslb runs the daemon.")
     yield ".SH COMMANDS"
     for command in HELP_PAGES.values():
-        yield from dnslb_command(command)
+        yield from command_section(command)
     yield ".SH FLAGS"
     for title, flags in sections():
         yield f".SS {text(title)}"
         for flag in flags:
-            yield from item(format_option(flag), f"{flag.meaning} (default: {default_text(flag)})")
+            yield from item(format_option(flag), f"{flag.help} (default: {default_text(flag)})")
     yield from (".SH SEE ALSO", ".BR dnslbctl (1),", ".BR dnslb.toml (5)")
 
 
-def dnslbctl() -> Iterator[str]:
+def dnslbctl_page() -> Iterator[str]:
     yield from (".SH SYNOPSIS", ".B dnslbctl", "[options] COMMAND [arguments]")
     yield from (".SH DESCRIPTION", "Without a command, dnslbctl opens the console.")
     yield from map(text, help_text.FOOTER_LINES)
@@ -84,7 +84,7 @@ def dnslbctl() -> Iterator[str]:
         for option in spec.options:
             yield from (".RS", *item(f"{option.name} {option.value}".strip(), option.text), ".RE")
         if spec.name == "raft":
-            for command, summary in raft_usage.TEXTS.items():
+            for command, summary in raft_usage.HELP.items():
                 yield from (".RS", *item(raft_usage.usage_of(command), summary), ".RE")
     yield ".SH OPTIONS"
     for option in cli.OPTIONS:
@@ -92,7 +92,7 @@ def dnslbctl() -> Iterator[str]:
     yield from (".SH SEE ALSO", ".BR dnslb (1)")
 
 
-def dnslb_toml() -> Iterator[str]:
+def dnslb_toml_page() -> Iterator[str]:
     yield from (
         ".SH DESCRIPTION",
         "dnslb reads its configuration from the TOML file given with \\-\\-config.",
@@ -101,23 +101,23 @@ def dnslb_toml() -> Iterator[str]:
     yield "dnslb check validates it, and systemctl reload dnslb applies it."
     reference = Path("docs/reference/configuration.md").read_text()
     example, *_ = re.findall(r"(?s)```toml\n(.*?)```", reference)
-    yield from (".SH EXAMPLE", *block(example.splitlines()))
+    yield from (".SH EXAMPLE", *literal_block(example.splitlines()))
     yield ".SH KEYS"
     for title, flags in sections():
         yield f".SS {text(title)}"
         for flag in flags:
             if flag.key:
-                yield from item(flag.key, f"{flag.meaning} (default: {default_text(flag)})")
+                yield from item(flag.key, f"{flag.help} (default: {default_text(flag)})")
     yield from (".SH LOAD BALANCERS", 'Each [lb."NAME"] table accepts these keys:')
     for key, option in LB_KEYS.items():
-        yield from item(key, f"{option.meaning} (default: {option_default(option)})")
+        yield from item(key, f"{option.help} (default: {option_default(option)})")
     yield from (".SH SEE ALSO", ".BR dnslb (1)")
 
 
 PAGES = (
-    page("dnslb", 1, SUMMARY, dnslb()),
-    page("dnslbctl", 1, "inspect and control a running dnslb", dnslbctl()),
-    page("dnslb.toml", 5, "dnslb configuration file", dnslb_toml()),
+    page("dnslb", 1, SUMMARY, dnslb_page()),
+    page("dnslbctl", 1, "inspect and control a running dnslb", dnslbctl_page()),
+    page("dnslb.toml", 5, "dnslb configuration file", dnslb_toml_page()),
 )
 
 if __name__ == "__main__":

@@ -12,7 +12,7 @@ from hypothesis import HealthCheck, given, settings, strategies as st
 
 from dnslb.cli.init.name_servers.local_servers import discover_local_servers
 from dnslb.cli.init.name_servers.local_zone_model import LocalZone
-from dnslb.cli.init.name_servers.named_conf import named_zones
+from dnslb.cli.init.name_servers.named_conf import bind_zones
 from dnslb.cli.init.name_servers.nsd_knot_conf import knot_zones, nsd_zones
 from dnslb.cli.init.name_servers.powerdns_conf import read_powerdns
 from dnslb.config.file_sd.targets import parse_targets
@@ -22,7 +22,7 @@ from tests.cli.init.name_servers.fake_host import KEY, SECRET, Write, proc, proc
 __all__ = ["proc", "write"]
 
 READERS: dict[str, Callable[[Path], Iterable[LocalZone]]] = {
-    "named": named_zones,
+    "named": bind_zones,
     "nsd": nsd_zones,
     "knot": knot_zones,
     "pdns": lambda path: read_powerdns(path).files,
@@ -167,7 +167,7 @@ def test_named_includes_start_at_its_directory_and_may_have_accents(write: Write
         ' catalog-zones { zone "c" default-primaries { ::1; } in-memory no; }; };\n'
         'include "zones";'
     )
-    [zone] = named_zones(path)
+    [zone] = bind_zones(path)
     assert (zone.file, zone.address) == (path.parent / "zürich/ü", ("127.0.0.1", 54))
 
 

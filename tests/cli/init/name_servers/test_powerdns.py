@@ -39,6 +39,6 @@ async def test_init_names_the_flags_for_the_enabled_interface(
     location = await find_location(
         "www.example.org", LocalNameServers(databases=[read_powerdns(path)]), None
     )
-    assert location.missing.endswith(suffix)
-    assert ("Set api=yes" in location.missing) is (settings == "")
-    assert "hunter2" not in location.missing
+    assert location.advice.endswith(suffix)
+    assert ("Set api=yes" in location.advice) is (settings == "")
+    assert "hunter2" not in location.advice

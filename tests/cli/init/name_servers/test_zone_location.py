@@ -10,7 +10,7 @@ import pytest
 from dnslb.cli.init.name_servers import local_zone_model as kept_module
 from dnslb.cli.init.name_servers.local_servers import discover_local_servers
 from dnslb.cli.init.name_servers.local_zone_model import ConfigPermissionError, LocalZone
-from dnslb.cli.init.name_servers.named_conf import named_zones
+from dnslb.cli.init.name_servers.named_conf import bind_zones
 from dnslb.cli.init.name_servers.nsd_knot_conf import knot_zones, nsd_zones
 from dnslb.cli.init.name_servers.powerdns_conf import read_powerdns
 from dnslb.errors import DnslbError
@@ -20,7 +20,7 @@ __all__ = ["proc", "write"]
 
 
 def zone_of(path: Path) -> LocalZone:
-    (zone,) = named_zones(path)
+    (zone,) = bind_zones(path)
     assert SECRET not in repr(zone)
     return zone
 
@@ -88,7 +88,7 @@ def test_named_views_yield_one_zone_each_with_their_own_keys(write: Write) -> No
         "zone a.example { type master; allow-update { key dnslb-key; }; }; };"
         'view outside { allow-update { none; }; zone a.example { type master; file "a"; }; };'
     )
-    inside_zone, outside_zone = named_zones(path)
+    inside_zone, outside_zone = bind_zones(path)
     assert (inside_zone.view, inside_zone.keys) == ("inside", (path,))
     assert (outside_zone.view, outside_zone.keys) == ("outside", ())
 
@@ -97,11 +97,11 @@ def test_missing_recursive_or_malformed_configuration_is_an_error(
     write: Write, tmp_path: Path
 ) -> None:
     with pytest.raises(DnslbError, match=r"cannot read .*none \(no such file"):
-        list(named_zones(write('include "none";')))
+        list(bind_zones(write('include "none";')))
     with pytest.raises(DnslbError, match="conf includes itself"):
-        list(named_zones(write('include "conf";')))
+        list(bind_zones(write('include "conf";')))
     with pytest.raises(DnslbError, match=":2: a quotation mark is never closed"):
-        list(named_zones(write('options { };\nzone "a { };')))
+        list(bind_zones(write('options { };\nzone "a { };')))
 
 
 # ------------------------------------------------------------------------ NSD, Knot and PowerDNS
@@ -202,6 +202,6 @@ def test_unreadable_configuration_is_reported_with_sudo_advice(
     process(proc, 7, "named", "-c", str(path))
     monkeypatch.setattr(kept_module, "read_file", deny_access)
     with pytest.raises(ConfigPermissionError):
-        list(named_zones(path))
+        list(bind_zones(path))
     (problem,) = discover_local_servers(proc, tmp_path).problems
     assert problem == f"permission denied for {path}: run sudo {sys.argv[0]} init"

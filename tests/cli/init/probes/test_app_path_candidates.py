@@ -8,9 +8,9 @@ import pytest
 
 from dnslb.cli.init.probes.app_path_candidates import (
     is_safe_prefix,
-    named_files,
-    query_scripts,
+    quoted_file_paths,
     ranked_prefixes,
+    read_only_scripts,
     referenced_paths,
     source_files,
 )
@@ -60,8 +60,8 @@ def test_own_scripts_are_read_before_libraries() -> None:
 
 def test_only_scripts_of_this_site_that_seem_to_read_are_candidates() -> None:
     body = b"""["contact.php", "reset/status.php", "//example.net/ping.php", 'getIP.php?a']"""
-    files = named_files(body, HOST, ["/", "/js/worker.js"])
-    assert query_scripts(files) == ["/getIP.php", "/js/getIP.php"]
+    files = quoted_file_paths(body, HOST, ["/", "/js/worker.js"])
+    assert read_only_scripts(files) == ["/getIP.php", "/js/getIP.php"]
 
 
 def test_proxied_script_or_action_is_not_requested() -> None:

@@ -42,20 +42,23 @@ from tests.cli.init.probes.application_search import (
 from tests.doubles.nginx import free_ports, nginx
 
 PROXY = "proxy_pass http://app; proxy_set_header Host $host;"
-CACHE = f"{PROXY} proxy_cache pages; proxy_cache_key $host$uri; proxy_cache_valid any 1h;"
-SINGLE_PAGE = "location / { try_files $uri /index.html; }"
+CACHE_CONFIG = f"{PROXY} proxy_cache pages; proxy_cache_key $host$uri; proxy_cache_valid any 1h;"
+SPA_CONFIG = "location / { try_files $uri /index.html; }"
 LAYOUTS = {
     # name: nginx's locations, the application's health path
     "proxy": (f"location / {{ {PROXY} }}", "/healthz"),
-    "cache": (f"location / {{ {CACHE} }}", "/health"),
-    "cache-without-health": (f"location / {{ {CACHE} }}", ""),
+    "cache": (f"location / {{ {CACHE_CONFIG} }}", "/health"),
+    "cache-without-health": (f"location / {{ {CACHE_CONFIG} }}", ""),
     "front-page-file": (
         f"location = /index.html {{}} location = / {{}} location / {{ {PROXY} }}",
         "/up",
     ),
-    "single-page": (f"{SINGLE_PAGE} location /api/ {{ {PROXY} }}", "/api/health"),
-    "single-page-without-health": (f"{SINGLE_PAGE} location /api/ {{ {PROXY} }}", ""),
-    "fixed-health": (f"location = /health {{ return 200 ok; }} location / {{ {CACHE} }}", ""),
+    "single-page": (f"{SPA_CONFIG} location /api/ {{ {PROXY} }}", "/api/health"),
+    "single-page-without-health": (f"{SPA_CONFIG} location /api/ {{ {PROXY} }}", ""),
+    "fixed-health": (
+        f"location = /health {{ return 200 ok; }} location / {{ {CACHE_CONFIG} }}",
+        "",
+    ),
     "static": ("", ""),
     "static-with-error-page": ("error_page 404 405 /index.html;", ""),
     "fixed-response": ("return 200 hello;", ""),
@@ -69,7 +72,7 @@ LAYOUTS = {
     "cors-with-query-cache": (
         (
             "if ($request_method = OPTIONS) { return 204; }"
-            f"location / {{ {CACHE.replace('$uri', '$request_uri')}"
+            f"location / {{ {CACHE_CONFIG.replace('$uri', '$request_uri')}"
             " add_header X-Cache $upstream_cache_status; }"
         ),
         "",
@@ -82,7 +85,7 @@ LAYOUTS = {
         f"location /api/ {{ if ($request_method = OPTIONS) {{ return 204; }} {PROXY} }}",
         "",
     ),
-    "bad-request": (f"location / {{ {CACHE} }}", "/healthcheck"),
+    "bad-request": (f"location / {{ {CACHE_CONFIG} }}", "/healthcheck"),
     "unknown-host": ("return 400 unknown;", ""),
     "default-page": (f"index welcome.html; location /api/ {{ {PROXY} }}", "/api/health"),
     "login": ("auth_basic x; auth_basic_user_file /dev/null;", ""),
@@ -91,7 +94,7 @@ LAYOUTS = {
         "/up",
     ),
     "file-without-etag": (
-        f"etag off; add_header Cache-Control no-store; {SINGLE_PAGE} location /readyz {{{PROXY}}}",
+        f"etag off; add_header Cache-Control no-store; {SPA_CONFIG} location /readyz {{{PROXY}}}",
         "/readyz",
     ),
 }
@@ -272,7 +275,7 @@ async def test_given_path_that_does_not_exist_is_not_accepted_as_healthy(
     monkeypatch.setattr(service_probe, "GREETING_WAIT_S", 0.0)
     check = await choose_check("proxy", [A], auto_check.port, "/helth", WebProber({}))
     assert not check.is_usable
-    assert "GET /helth fails on every server" in check.coverage
+    assert "GET /helth fails on every server" in check.warning
 
 
 def test_report_names_the_requests_and_claims_nothing_without_evidence(
@@ -363,7 +366,7 @@ def test_second_request_is_left_out_if_a_rate_limit_would_fail_it(status: int, k
 
     check = simulate_search(send, A)
     assert keys_of(check) == keys
-    assert check.limits_rate == (status == 503)
+    assert check.is_rate_limited == (status == 503)
     assert ("would then return status 503" in describe_application_check(check)) == (status == 503)
 
 

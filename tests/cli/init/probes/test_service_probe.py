@@ -18,7 +18,7 @@ from dnslb.cli.init.render import render_config
 from dnslb.cli.init.survey import SurveyedName, choose_service_checks
 from dnslb.cli.init.zone_location import ZoneLocation
 from tests.cli.init.probes.application_search import warnings_of
-from tests.doubles.threaded_server import serving
+from tests.doubles.threaded_server import serve_in_thread
 from tests.sources.prober import endpoints
 from tests.sources.prober.checks.services.scripted_servers import (
     MYSQL_DENIED,
@@ -80,7 +80,7 @@ def generated_check(site: SurveyedName) -> tuple[str, dict[str, object]]:
 async def test_greeting_selects_the_check_on_any_port(
     greeting: bytes, scheme: str, keys: dict[str, object]
 ) -> None:
-    async with endpoints.serving(lambda stream: stream.send_all(greeting)) as port:
+    async with endpoints.run_endpoint(lambda stream: stream.send_all(greeting)) as port:
         site = await survey_port(port)
     assert generated_check(site) == (scheme, keys)
     assert (" 10 s " in describe_findings(site)) == ("interval" in keys)
@@ -92,7 +92,7 @@ async def test_greeting_selects_the_check_on_any_port(
     [b"220 a.example.org ESMTP ready\r\n", b"* OK IMAP4 ready\r\n", b"+OK POP3 ready\r\n"],
 )
 async def test_greeting_of_a_mail_proxy_gets_a_warning(greeting: bytes) -> None:
-    async with endpoints.serving(lambda stream: stream.send_all(greeting)) as port:
+    async with endpoints.run_endpoint(lambda stream: stream.send_all(greeting)) as port:
         (warning,) = warnings_of(await survey_port(port))
     assert "nginx's mail proxy" in warning
 
@@ -113,7 +113,7 @@ async def test_response_selects_the_check_on_any_port_without_alarming_redis(
     asked: bytes, response: bytes, scheme: str, keys: dict[str, object]
 ) -> None:
     requests: list[bytes] = []
-    async with endpoints.serving(responder(asked, response, requests)) as port:
+    async with endpoints.run_endpoint(responder(asked, response, requests)) as port:
         assert generated_check(await survey_port(port)) == (scheme, keys)
     assert not any(b"Host:" in data or b"POST" in data for data in requests)
     assert any(b"HTTP/" in data for data in requests) == (scheme == "tcp"), "HTTP is tried last"
@@ -123,7 +123,7 @@ async def test_response_selects_the_check_on_any_port_without_alarming_redis(
 async def test_python_http_server_gets_an_http_check(tmp_path: Path) -> None:
     """It responds to a malformed request with an HTML page that has no status line."""
     handler = partial(SimpleHTTPRequestHandler, directory=str(tmp_path))
-    with serving(ThreadingHTTPServer(("127.0.0.1", 0), handler)) as port:
+    with serve_in_thread(ThreadingHTTPServer(("127.0.0.1", 0), handler)) as port:
         keys = {**INFREQUENT_CHECK, "host-header": f"a.example.org:{port}"}
         assert generated_check(await survey_port(port)) == ("http", keys)
 
@@ -137,19 +137,19 @@ async def test_web_server_that_rejects_junk_without_a_status_line_gets_an_http_c
         is_http = b" HTTP/1." in await stream.receive_some()
         await stream.send_all(b"HTTP/1.1 200 OK\r\n\r\n" if is_http else rejection)
 
-    async with endpoints.serving(serve) as port:
+    async with endpoints.run_endpoint(serve) as port:
         assert generated_check(await survey_port(port))[0] == "http"
 
 
 @pytest.mark.usefixtures("no_waiting")
 async def test_html_without_any_http_response_gets_no_http_check() -> None:
-    async with endpoints.serving(responder(b"", b"<html>", [])) as port:
+    async with endpoints.run_endpoint(responder(b"", b"<html>", [])) as port:
         assert generated_check(await survey_port(port))[0] == "tcp"
 
 
 @pytest.mark.usefixtures("no_waiting")
 async def test_web_server_on_another_port_gets_an_http_check() -> None:
-    async with endpoints.serving(responder(b"", b"HTTP/1.1 401 No\r\n\r\n", [])) as port:
+    async with endpoints.run_endpoint(responder(b"", b"HTTP/1.1 401 No\r\n\r\n", [])) as port:
         keys = {
             **INFREQUENT_CHECK,
             "host-header": f"a.example.org:{port}",
@@ -167,7 +167,7 @@ async def test_service_inside_tls_is_checked_or_reported_as_unseen(
     ca.cert_pem.write_to_path(tmp_path / "ca.pem")
     monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))
     serve = responder(b"PING" if is_ping else b"never", b"+PONG\r\n", [])
-    async with endpoints.serving(
+    async with endpoints.run_endpoint(
         serve, endpoints.tls_context(ca.issue_cert("a.example.org"))
     ) as port:
         site = await survey_port(port)
@@ -182,7 +182,7 @@ async def test_service_inside_tls_is_checked_or_reported_as_unseen(
 @pytest.mark.parametrize("is_pooler", [True, False])
 @pytest.mark.usefixtures("no_waiting")
 async def test_postgres_pooler_is_reported_and_checked_less_often(is_pooler: bool) -> None:
-    async with endpoints.serving(postgres_server(is_pooler=is_pooler)) as port:
+    async with endpoints.run_endpoint(postgres_server(is_pooler=is_pooler)) as port:
         site = await survey_port(port)
     assert generated_check(site) == ("postgres", INFREQUENT_CHECK if is_pooler else {})
     assert ("Patroni" in describe_findings(site)) == is_pooler
@@ -205,9 +205,9 @@ async def test_mysql_handshake_is_finished_and_decides_the_note(response: bytes,
         await stream.send_all(RECORDED_EXCHANGES["mysql"][1])
         await script(stream)
 
-    async with endpoints.serving(serve) as port:
+    async with endpoints.run_endpoint(serve) as port:
         assert note in describe_findings(await survey_port(port))
-    assert (script.connections, script.received_bytes.startswith(MYSQL_LOGIN)) == (1, True)
+    assert (script.connection_count, script.received_bytes.startswith(MYSQL_LOGIN)) == (1, True)
 
 
 @pytest.mark.usefixtures("no_waiting")
@@ -220,7 +220,7 @@ async def test_unresponsive_service_gets_no_check_because_it_may_be_a_hung_mysql
     async def ignore(_: trio.abc.Stream) -> None:
         await trio.sleep_forever()
 
-    async with endpoints.serving(ignore) as port:
+    async with endpoints.run_endpoint(ignore) as port:
         site = await survey_port(port)
     assert site.is_uncheckable
     assert "may be hung" in describe_findings(site)
@@ -228,7 +228,7 @@ async def test_unresponsive_service_gets_no_check_because_it_may_be_a_hung_mysql
 
 
 async def test_path_on_a_port_without_http_gets_no_check() -> None:
-    async with endpoints.serving(
+    async with endpoints.run_endpoint(
         lambda stream: stream.send_all(RECORDED_EXCHANGES["ssh"][1])
     ) as port:
         site = await survey_port(port, "/health")

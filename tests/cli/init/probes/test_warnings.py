@@ -26,7 +26,7 @@ from tests.cli.init.probes.application_search import (
     website,
 )
 from tests.doubles.nginx import free_ports, nginx
-from tests.doubles.threaded_server import serving
+from tests.doubles.threaded_server import serve_in_thread
 
 LOGIN_FORM = '<input type="password">'
 APPLICATIONS = {
@@ -89,9 +89,9 @@ class Layout(NamedTuple):
     """Whether only nginx's configuration shows the problem."""
 
 
-CACHE = "proxy_cache pages; proxy_cache_key $host$uri; proxy_cache_valid any 1h;"
-CORS = "if ($request_method = OPTIONS) { return 204; }"
-GATEWAY = (
+CACHE_CONFIG = "proxy_cache pages; proxy_cache_key $host$uri; proxy_cache_valid any 1h;"
+CORS_CONFIG = "if ($request_method = OPTIONS) { return 204; }"
+GATEWAY_CONFIG = (
     route("other-portal", "/auth/")
     + route("plain", "/", "auth_request /auth/verify; error_page 401 = @login;")
     + "location @login { return 302 /auth/; }"
@@ -101,11 +101,11 @@ LAYOUTS = {
     "redirect-to-own-login": Layout("location = / { return 302 /login; }" + route("login")),
     "given-constant": Layout(route("any-method"), path="/live"),
     "constant-api": Layout(route("any-method", "/api/")),
-    "cached-api": Layout(route("plain", "/api/", CACHE)),
+    "cached-api": Layout(route("plain", "/api/", CACHE_CONFIG)),
     "pages-and-api": Layout(route("other-pages") + route("any-method", "/api/")),
     "given-pages": Layout(route("other-pages") + route("plain", "/api/"), "/api/", "/health"),
-    "gateway": Layout(GATEWAY, "a gateway asks for a login"),
-    "given-gateway": Layout(GATEWAY, "a gateway asks for a login", "/api/health"),
+    "gateway": Layout(GATEWAY_CONFIG, "a gateway asks for a login"),
+    "given-gateway": Layout(GATEWAY_CONFIG, "a gateway asks for a login", "/api/health"),
     "proxying-gateway": Layout(route("other-gateway-any-method"), "asks for a login"),
     "given-gateway-ping": Layout(route("other-gateway-any-method"), "web server", "/ping"),
     "sso": Layout(route("other-sso"), "asks for a login"),
@@ -115,7 +115,7 @@ LAYOUTS = {
         "error_page 404 405 /missing; location = /missing { return 404 no; }", "may be a fixed one"
     ),
     "cached-api-with-cors": Layout(
-        route("plain", "/api/", CACHE + CORS), "cache", needs_configuration=True
+        route("plain", "/api/", CACHE_CONFIG + CORS_CONFIG), "cache", needs_configuration=True
     ),
     "hidden-error": Layout(
         "error_page 502 504 =200 /index.html; location = /index.html {}" + route("plain"),
@@ -136,7 +136,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[AutoCheck
     (directory / "7").mkdir()
     (directory / "7/cmdline").write_text(f"nginx: master process nginx -c {directory}/nginx.conf")
     (port,) = free_ports(1)
-    with serving(ThreadingHTTPServer((A, 0), Application)) as upstream:
+    with serve_in_thread(ThreadingHTTPServer((A, 0), Application)) as upstream:
         config = "proxy_cache_path cache keys_zone=pages:1m; root .; absolute_redirect off;"
         for name in ("app", "other"):
             config += f"upstream {name} {{ server {A}:{upstream} max_fails=0; }}"

@@ -44,17 +44,17 @@ from tests.system.kubernetes.kube_objects import (
 
 A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 WEB, API = f"web.{DOMAIN}", f"api.{DOMAIN}"
-READ_ALL = {"apiGroups": ["*"], "resources": ["*"], "verbs": ["list", "watch"]}
+READ_ALL_RULE = {"apiGroups": ["*"], "resources": ["*"], "verbs": ["list", "watch"]}
 
 
 @pytest.fixture(autouse=True)
-def quick(monkeypatch):
-    monkeypatch.setattr(watch, "BACKOFF", Backoff(first_s=0.02, max_s=0.02))
-    monkeypatch.setattr(name_discovery, "BATCH_S", 0.01)
+def fast_retries(monkeypatch):
+    monkeypatch.setattr(watch, "BACKOFF", Backoff(initial_s=0.02, max_s=0.02))
+    monkeypatch.setattr(name_discovery, "BATCH_INTERVAL_S", 0.01)
 
 
 def leader_of(kube, source):
-    return NameLeader([name_table(f"k8s://{kube.name}/{source}")], kube.kubeconfig([READ_ALL]))
+    return NameLeader([name_table(f"k8s://{kube.name}/{source}")], kube.kubeconfig([READ_ALL_RULE]))
 
 
 def set_path(kube, name, path):
@@ -63,17 +63,17 @@ def set_path(kube, name, path):
 
 async def test_ingress_declares_its_hosts_until_it_is_deleted(kube):
     create_ingress(kube, "web", [WEB, API, "other.example.net"], A, "10.0.0.1")
-    async with leader_of(kube, "ingresses?site=fra&publish=external").leading() as leader:
+    async with leader_of(kube, "ingresses?site=fra&publish=external").run_as_leader() as leader:
         await leader.discovery.wait_for_sources()
         assert leader.names == {"web": [A], "api": [A]}
         (one,) = leader.declarations("web")
         assert (one.label, one.targets) == (f"Ingress {kube.name}/web", (Target(A, site="fra"),))
         set_addresses(kube, "ingresses", "web")
         set_path(kube, "web", "/ready")
-        await leader.until(lambda: leader.declarations("web")[0].path == "/ready")
+        await leader.wait_until(lambda: leader.declarations("web")[0].path == "/ready")
         assert leader.names == {"web": [A], "api": [A]}
         delete_object(kube, "ingresses", "web")
-        await leader.until(lambda: not leader.names)
+        await leader.wait_until(lambda: not leader.names)
         assert not leader.alerts()
 
 
@@ -83,13 +83,13 @@ async def test_equally_named_objects_of_two_namespaces_are_kept_apart(kube):
     create_ingress(kube, "unselected", [f"no.{DOMAIN}"], A)
     table = name_table(f"k8s://*/ingresses?selector=test%3D{kube.name}")
     leader = NameLeader([table], kube.kubeconfig([]))
-    async with leader.leading():
-        await leader.until(leader.alerts)
+    async with leader.run_as_leader():
+        await leader.wait_until(leader.alerts)
         assert "kubectl create clusterrole dnslb-ingresses --verb=list,watch" in leader.alerts()[0]
         grant_cluster_role(kube, "networking.k8s.io", ["ingresses"])
-        await leader.until(lambda: leader.names)
+        await leader.wait_until(lambda: leader.names)
         create_ingress(other, "web", [WEB, API], B, labels=labels)
-        await leader.until(lambda: leader.names == {"web": [A], "api": [B]})
+        await leader.wait_until(lambda: leader.names == {"web": [A], "api": [B]})
         (alert,) = leader.alerts()
         assert alert.startswith(f"Ingress {other.name}/web ")
         assert f"cannot declare {WEB}: that name belongs to the namespace {kube.name}" in alert
@@ -97,17 +97,19 @@ async def test_equally_named_objects_of_two_namespaces_are_kept_apart(kube):
 
 async def test_invalid_annotation_keeps_the_last_declaration_and_warns_until_fixed(kube):
     create_ingress(kube, "web", [WEB], A, annotations={"dnslb/path": "/ready"})
-    async with leader_of(kube, "ingresses?site=fra").leading() as leader:
-        await leader.until(lambda: leader.names)
+    async with leader_of(kube, "ingresses?site=fra").run_as_leader() as leader:
+        await leader.wait_until(lambda: leader.names)
         set_path(kube, "web", "/ HTTP/1.1\r\nHost: other\x1b[2J")
-        await leader.until(leader.alerts)
+        await leader.wait_until(leader.alerts)
         (alert,) = leader.alerts("declaration-refused")
         assert alert.isprintable()
         assert "dnslb/path has an invalid path" in alert
         assert "its previous declaration stays in effect" in alert
         assert leader.declarations("web")[0].path == "/ready"
         set_path(kube, "web", None)
-        await leader.until(lambda: not leader.alerts() and not leader.declarations("web")[0].path)
+        await leader.wait_until(
+            lambda: not leader.alerts() and not leader.declarations("web")[0].path
+        )
 
 
 async def test_huge_objects_do_not_fail_the_list(kube, monkeypatch):
@@ -115,7 +117,7 @@ async def test_huge_objects_do_not_fail_the_list(kube, monkeypatch):
     for index in range(3):
         create_ingress(kube, f"big{index}", [API], B, annotations={"dnslb/path": "/" * 60_000})
     create_ingress(kube, "web", [WEB], A)
-    async with leader_of(kube, "ingresses?site=fra").leading() as leader:
+    async with leader_of(kube, "ingresses?site=fra").run_as_leader() as leader:
         await leader.discovery.wait_for_sources()
         assert leader.names == {"web": [A]}
         assert len(leader.alerts("declaration-refused")) == len(leader.alerts()) == 3
@@ -124,13 +126,13 @@ async def test_huge_objects_do_not_fail_the_list(kube, monkeypatch):
 @pytest.mark.long
 async def test_object_that_json_inflates_sixfold_does_not_fail_the_watch(kube):
     create_ingress(kube, "big", [API], B)
-    async with leader_of(kube, "ingresses?site=fra").leading() as leader:
-        await leader.until(lambda: leader.names)
+    async with leader_of(kube, "ingresses?site=fra").run_as_leader() as leader:
+        await leader.wait_until(lambda: leader.names)
         backend = {"service": {"name": "web", "port": {"number": 80}}}
         path = {"path": "/" + "<" * 1_500_000, "pathType": "Prefix", "backend": backend}
         rules = [{"host": WEB, "http": {"paths": [path]}}]
         patch_object(kube, "ingresses", "big", spec={"rules": rules})
-        await leader.until(lambda: leader.names == {"web": [B]})
+        await leader.wait_until(lambda: leader.names == {"web": [B]})
         assert not leader.alerts()
 
 
@@ -153,19 +155,19 @@ async def test_route_has_the_addresses_of_the_gateways_that_accepted_it(kube):
             API, declaration(f"k8s://{kube.name}/httproutes?selector=dnslb%3Dyes", C)
         )
     )
-    async with leader.leading():
+    async with leader.run_as_leader():
         await leader.discovery.wait_for_sources()
         (alert,) = leader.alerts()
         assert "kubectl create clusterrole dnslb-gateways" in alert
         assert "keeps health-checking the 1 name that it last declared" in alert
         assert leader.names == {"api": [C]}
         grant_cluster_role(kube, GATEWAY_GROUP, ["gateways"])
-        await leader.until(lambda: leader.names == {"web": [A, B]} and not leader.alerts())
+        await leader.wait_until(lambda: leader.names == {"web": [A, B]} and not leader.alerts())
         set_addresses(infra, "gateways", "shared", C)
-        await leader.until(lambda: leader.names == {"web": [A, C]})
+        await leader.wait_until(lambda: leader.names == {"web": [A, C]})
         # The status is now of an earlier generation, and lists a parent that the route has left.
         patch_object(kube, "httproutes", "web", spec={"parentRefs": [shared]})
-        await leader.until(lambda: leader.names == {"web": [C]})
+        await leader.wait_until(lambda: leader.names == {"web": [C]})
 
 
 async def test_single_reading_resolves_host_names_except_those_in_the_domain(kube):
@@ -177,7 +179,7 @@ async def test_single_reading_resolves_host_names_except_those_in_the_domain(kub
     settings = Settings(
         (), name_tables=(name_table(f"k8s://{kube.name}/ingresses?publish=external"),)
     )
-    kubeconfigs = KubeconfigChoice(kube.kubeconfig([READ_ALL]))
+    kubeconfigs = KubeconfigChoice(kube.kubeconfig([READ_ALL_RULE]))
     discovered, problems = await read_names_once(settings, lambda: resolver, kubeconfigs)
     assert {key: rows[1:] for key, rows in discovered.items()} == {
         DECLARED + WEB: (Target(A, name="lb.cloud.example"),)

@@ -40,7 +40,7 @@ from tests.system.ports import HOST
 
 A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 CLOUD_NAME = "lb.cloud.example"
-READ_ALL = {"apiGroups": ["*"], "resources": ["*"], "verbs": ["list", "watch"]}
+READ_ALL_RULE = {"apiGroups": ["*"], "resources": ["*"], "verbs": ["list", "watch"]}
 
 
 class Resolver:
@@ -73,7 +73,7 @@ class Leader:
 
     @property
     def targets(self) -> list[Target]:
-        return [target for targets in self.discovery.stored.values() for target in targets]
+        return [target for targets in self.discovery.targets.values() for target in targets]
 
     @property
     def addresses(self) -> list[str]:
@@ -86,7 +86,7 @@ class Leader:
             f"{r.severity}: {r.sentence} | {r.next}" for r in alerts if r.kind == "endpoints-from"
         )
 
-    async def until(self, condition: Callable[[], object]) -> None:
+    async def wait_until(self, condition: Callable[[], object]) -> None:
         with trio.move_on_after(WAIT_TIMEOUT_S):
             while not condition():  # noqa: ASYNC110 - the conditions have no event
                 await trio.sleep(0.01)
@@ -94,7 +94,7 @@ class Leader:
 
 
 @asynccontextmanager
-async def leading(
+async def running_leader(
     url: str, kubeconfig: Path | None, policy: Policy | None = None
 ) -> AsyncIterator[Leader]:
     """Run the discovery of ``url``, which may be several URLs separated by spaces."""
@@ -107,11 +107,11 @@ async def leading(
 
 
 @pytest.fixture(autouse=True)
-def quick(monkeypatch: pytest.MonkeyPatch) -> None:
+def fast_retries(monkeypatch: pytest.MonkeyPatch) -> None:
     """Retry at once, and never poll, so that only the watch can trigger an update."""
-    monkeypatch.setattr(watch, "BACKOFF", Backoff(first_s=0.02, max_s=0.02))
-    monkeypatch.setattr(discovery_module, "BATCH_S", 0.01)
-    monkeypatch.setattr(discovery_module, "POLL_S", 3600.0)
+    monkeypatch.setattr(watch, "BACKOFF", Backoff(initial_s=0.02, max_s=0.02))
+    monkeypatch.setattr(discovery_module, "BATCH_INTERVAL_S", 0.01)
+    monkeypatch.setattr(discovery_module, "POLL_INTERVAL_S", 3600.0)
 
 
 @pytest.fixture
@@ -141,8 +141,8 @@ async def test_nodes_are_checked_internally_and_published_externally(kube: Names
     nodes.add(2, [("ExternalIP", B)])
     nodes.add(3, [("InternalIP", "10.0.0.3"), ("ExternalIP", "pending")])
     nodes.add(4, labels={"test": "not-selected"})
-    async with leading(nodes.url, kubeconfig) as leader:
-        await leader.until(lambda: leader.targets)
+    async with running_leader(nodes.url, kubeconfig) as leader:
+        await leader.wait_until(lambda: leader.targets)
         assert leader.targets == [
             Target("10.0.0.1", address=A, site="fra-1a"),
             Target("fd00::1", address="2001:db8::1", site="fra-1a"),
@@ -151,9 +151,9 @@ async def test_nodes_are_checked_internally_and_published_externally(kube: Names
         assert f"node {nodes.name(3)} is skipped, because it has no ExternalIP" in leader.alert
         assert leader.alert.startswith("info: ")
         nodes.delete(3)
-        await leader.until(lambda: not leader.alert)
-    async with leading(f"{nodes.url}&publish=internal&site=ams", kubeconfig) as leader:
-        await leader.until(lambda: leader.targets)
+        await leader.wait_until(lambda: not leader.alert)
+    async with running_leader(f"{nodes.url}&publish=internal&site=ams", kubeconfig) as leader:
+        await leader.wait_until(lambda: leader.targets)
         assert leader.targets == [Target("10.0.0.1", site="ams"), Target("fd00::1", site="ams")]
 
 
@@ -162,17 +162,17 @@ async def test_one_paged_list_and_one_watch_report_changes_but_no_heartbeats(
 ) -> None:
     monkeypatch.setattr(requests, "PAGE_SIZE", 2)
     nodes, kubeconfig = readable_nodes(kube, 3)
-    async with leading(nodes.url, kubeconfig) as leader:
-        await leader.until(lambda: "watch" in verbs and leader.targets)
+    async with running_leader(nodes.url, kubeconfig) as leader:
+        await leader.wait_until(lambda: "watch" in verbs and leader.targets)
         listed = verbs.copy()
         for number in (1, 2, 3):
             nodes.heartbeat(number)
         nodes.cordon(2)
-        await leader.until(lambda: leader.targets[1].cordoned_node == nodes.name(2))
+        await leader.wait_until(lambda: leader.targets[1].cordoned_node == nodes.name(2))
         assert leader.addresses == [A, B, C]
         assert len(leader.results) == 2
         nodes.patch(3, metadata={"labels": {"test": None}})
-        await leader.until(lambda: leader.addresses == [A, B])
+        await leader.wait_until(lambda: leader.addresses == [A, B])
     assert verbs == listed
     assert (verbs[:2], verbs.count("watch")) == (["list", "list"], 1)
 
@@ -181,8 +181,8 @@ async def test_address_that_moved_from_a_cordoned_node_is_not_drained(kube: Name
     nodes, kubeconfig = readable_nodes(kube, 1)
     nodes.cordon(1)
     nodes.add(2, [("InternalIP", "10.0.0.2"), ("ExternalIP", A)])
-    async with leading(nodes.url, kubeconfig) as leader:
-        await leader.until(lambda: leader.targets == [Target("10.0.0.2", address=A)])
+    async with running_leader(nodes.url, kubeconfig) as leader:
+        await leader.wait_until(lambda: leader.targets == [Target("10.0.0.2", address=A)])
 
 
 @pytest.mark.parametrize("resource", ["services", "ingresses", "gateways"])
@@ -192,23 +192,25 @@ async def test_status_addresses_are_followed_and_outlive_their_object(
     create_object(kube, resource, "front")
     create_object(kube, resource, "other")
     set_addresses(kube, resource, "other", B)
-    url = f"k8s://{kube.name}/{resource}/front?kubeconfig={kube.kubeconfig([READ_ALL])}"
-    async with leading(url, None) as leader:
-        await leader.until(lambda: "has no load balancer address in its status" in leader.alert)
+    url = f"k8s://{kube.name}/{resource}/front?kubeconfig={kube.kubeconfig([READ_ALL_RULE])}"
+    async with running_leader(url, None) as leader:
+        await leader.wait_until(
+            lambda: "has no load balancer address in its status" in leader.alert
+        )
         set_addresses(kube, resource, "front", A, CLOUD_NAME)
-        await leader.until(lambda: leader.targets == [Target(A), Target(C, name=CLOUD_NAME)])
+        await leader.wait_until(lambda: leader.targets == [Target(A), Target(C, name=CLOUD_NAME)])
         assert not leader.alert
         kube.admin.delete(object_path(kube, resource, "front"))
-        await leader.until(lambda: f"{kube.name}/front does not exist" in leader.alert)
+        await leader.wait_until(lambda: f"{kube.name}/front does not exist" in leader.alert)
         assert leader.addresses == [A, C]
 
 
 async def test_empty_result_keeps_the_last_nodes(kube: Namespace) -> None:
     nodes, kubeconfig = readable_nodes(kube, 1)
-    async with leading(nodes.url, kubeconfig) as leader:
-        await leader.until(lambda: leader.targets)
+    async with running_leader(nodes.url, kubeconfig) as leader:
+        await leader.wait_until(lambda: leader.targets)
         nodes.delete(1)
-        await leader.until(lambda: "no node matches the selector" in leader.alert)
+        await leader.wait_until(lambda: "no node matches the selector" in leader.alert)
         assert "keeps using and health-checking 1 previously discovered endpoint" in leader.alert
         assert leader.addresses == [A]
 
@@ -218,12 +220,12 @@ async def test_cordons_of_known_nodes_apply_while_the_list_is_too_long(
 ) -> None:
     monkeypatch.setattr(loadbalancer, "KUBERNETES_ADDRESSES_MAX", 2)
     nodes, kubeconfig = readable_nodes(kube, 2)
-    async with leading(nodes.url, kubeconfig) as leader:
-        await leader.until(lambda: leader.targets)
+    async with running_leader(nodes.url, kubeconfig) as leader:
+        await leader.wait_until(lambda: leader.targets)
         nodes.add(3)
-        await leader.until(lambda: "above the limit of 2" in leader.alert)
+        await leader.wait_until(lambda: "above the limit of 2" in leader.alert)
         nodes.cordon(1)
-        await leader.until(lambda: leader.targets[0].cordoned_node)
+        await leader.wait_until(lambda: leader.targets[0].cordoned_node)
         assert leader.addresses == [A, B]
         assert "select fewer nodes" in leader.alert
 
@@ -232,31 +234,31 @@ async def test_reload_that_adds_a_source_keeps_the_watch_and_the_alert_of_anothe
     kube: Namespace, verbs: list[str]
 ) -> None:
     nodes, kubeconfig = readable_nodes(kube, 0)
-    async with leading(nodes.url, kubeconfig) as leader:
-        await leader.until(lambda: "no node matches" in leader.alert and "watch" in verbs)
+    async with running_leader(nodes.url, kubeconfig) as leader:
+        await leader.wait_until(lambda: "no node matches" in leader.alert and "watch" in verbs)
         old_verbs = verbs.copy()
         sources = read_sources(f"{nodes.url}&check=tcp:80", {}, {})
         sources += (EndpointSource(f"{CLOUD_NAME}.", sources[0].patterns),)
         leader.discovery.configure(Settings((LoadBalancer("www.example", (), sources=sources),)))
-        await leader.until(lambda: leader.addresses == [C])
+        await leader.wait_until(lambda: leader.addresses == [C])
         assert "no node matches" in leader.alert
         nodes.add(1)
-        await leader.until(lambda: leader.addresses == [A])
+        await leader.wait_until(lambda: leader.addresses == [A])
     assert verbs == old_verbs
 
 
 async def test_missing_permission_is_named_and_the_advised_role_fixes_it(kube: Namespace) -> None:
     create_object(kube, "ingresses", "front")
     set_addresses(kube, "ingresses", "front", A)
-    async with leading(f"k8s://{kube.name}/ingresses/front", kube.kubeconfig([])) as leader:
+    async with running_leader(f"k8s://{kube.name}/ingresses/front", kube.kubeconfig([])) as leader:
         leader.discovery.use_stored({f"k8s://{kube.name}/ingresses/front": (Target(B),)})
-        await leader.until(lambda: 'cannot list resource "ingresses"' in leader.alert)
+        await leader.wait_until(lambda: 'cannot list resource "ingresses"' in leader.alert)
         assert f"system:serviceaccount:{kube.name}:dnslb" in leader.alert
         assert leader.addresses == [B]
         (command,) = re.findall("`(.*)`", leader.alert)
         role = kube.run(*shlex.split(command), "-o", "json")
         kube.grant(json.loads(role.stdout)["rules"])
-        await leader.until(lambda: leader.addresses == [A] and not leader.alert)
+        await leader.wait_until(lambda: leader.addresses == [A] and not leader.alert)
 
 
 async def test_missing_watch_permission_is_reported_while_lists_keep_working(
@@ -264,14 +266,14 @@ async def test_missing_watch_permission_is_reported_while_lists_keep_working(
 ) -> None:
     nodes, kubeconfig = Nodes(kube), kube.kubeconfig([])
     nodes.allow("list")
-    async with leading(nodes.url, kubeconfig) as leader:
-        await leader.until(lambda: 'cannot watch resource "nodes"' in leader.alert)
+    async with running_leader(nodes.url, kubeconfig) as leader:
+        await leader.wait_until(lambda: 'cannot watch resource "nodes"' in leader.alert)
         assert "kubectl create clusterrole dnslb-nodes" in leader.alert
         assert "Helm" not in leader.alert, "the chart's values do not affect a kubeconfig's user"
         nodes.add(1)
-        await leader.until(lambda: leader.addresses == [A])
+        await leader.wait_until(lambda: leader.addresses == [A])
         nodes.allow("list", "watch")
-        await leader.until(lambda: not leader.alert)
+        await leader.wait_until(lambda: not leader.alert)
 
 
 async def test_expired_version_causes_a_new_list_and_no_alert(
@@ -280,7 +282,7 @@ async def test_expired_version_causes_a_new_list_and_no_alert(
     """The server's history of Gateways begins with their CRD, so version 1 is always too old."""
     create_object(kube, "gateways", "front")
     set_addresses(kube, "gateways", "front", A)
-    kubeconfig = kube.kubeconfig([READ_ALL])
+    kubeconfig = kube.kubeconfig([READ_ALL_RULE])
     real_list, real_raise = SourceWatch._list, SourceRequest.raise_failure
     statuses: list[int] = []
     failures: list[object] = []
@@ -299,10 +301,10 @@ async def test_expired_version_causes_a_new_list_and_no_alert(
     monkeypatch.setattr(SourceWatch, "_list", list_with_old_version)
     monkeypatch.setattr(SourceRequest, "raise_failure", record)
     monkeypatch.setattr(SourceWatch, "_set_failure", lambda _, failure: failures.append(failure))
-    async with leading(f"k8s://{kube.name}/gateways/front", kubeconfig) as leader:
-        await leader.until(lambda: leader.addresses == [A, B])
+    async with running_leader(f"k8s://{kube.name}/gateways/front", kubeconfig) as leader:
+        await leader.wait_until(lambda: leader.addresses == [A, B])
         set_addresses(kube, "gateways", "front", A, B, C)
-        await leader.until(lambda: leader.addresses == [A, B, C])
+        await leader.wait_until(lambda: leader.addresses == [A, B, C])
     assert (statuses, any(failures)) == ([410], False)
 
 
@@ -311,15 +313,15 @@ async def test_outage_keeps_the_nodes_and_missed_changes_arrive_afterwards(kube:
     token = kube.token()
     with closing(TcpRelay(kube.server.port)) as relay:
         kube.server.write_kubeconfig(kubeconfig, token, kube.name, f"https://{HOST}:{relay.port}")
-        async with leading(nodes.url, kubeconfig) as leader:
-            await leader.until(lambda: leader.targets)
+        async with running_leader(nodes.url, kubeconfig) as leader:
+            await leader.wait_until(lambda: leader.targets)
             relay.pause()
             nodes.delete(1)
             relay.drop_all()
-            await leader.until(lambda: "cannot connect to the API server at" in leader.alert)
+            await leader.wait_until(lambda: "cannot connect to the API server at" in leader.alert)
             assert leader.addresses == [A, B]
             kube.server.write_kubeconfig(kubeconfig, token, kube.name)
-            await leader.until(lambda: leader.addresses == [B] and not leader.alert)
+            await leader.wait_until(lambda: leader.addresses == [B] and not leader.alert)
 
 
 async def test_rejected_token_is_never_shown_and_a_new_one_is_used_without_a_restart(
@@ -329,11 +331,11 @@ async def test_rejected_token_is_never_shown_and_a_new_one_is_used_without_a_res
     token_file, revoked = kubeconfig.with_suffix(".token"), kube.token()[:-8]
     token_file.write_text(revoked)
     with caplog.at_level("DEBUG"):
-        async with leading(nodes.url, kubeconfig) as leader:
-            await leader.until(lambda: "returned 401" in leader.alert)
+        async with running_leader(nodes.url, kubeconfig) as leader:
+            await leader.wait_until(lambda: "returned 401" in leader.alert)
             assert revoked[-40:] not in leader.alert + caplog.text
             token_file.write_text(kube.token())
-            await leader.until(lambda: leader.addresses == [A] and not leader.alert)
+            await leader.wait_until(lambda: leader.addresses == [A] and not leader.alert)
 
 
 @pytest.mark.long
@@ -341,18 +343,18 @@ async def test_watch_resumes_with_a_rotated_token_and_without_a_new_list(
     kube: Namespace, verbs: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The API server caches a successful authentication for 10 s, so the test takes that long."""
-    monkeypatch.setattr(connection, "WATCH_S", 6)
+    monkeypatch.setattr(connection, "WATCH_TIMEOUT_S", 6)
     nodes, kubeconfig = readable_nodes(kube, 1)
     kube.grant([], "next")
     nodes.allow("list", "watch", account="next")
-    async with leading(nodes.url, kubeconfig) as leader:
-        await leader.until(lambda: "watch" in verbs)
+    async with running_leader(nodes.url, kubeconfig) as leader:
+        await leader.wait_until(lambda: "watch" in verbs)
         list_count = verbs.count("list")
         kubeconfig.with_suffix(".token").write_text(kube.token("next"))
         kube.delete("ServiceAccount", "dnslb")
-        await leader.until(lambda: verbs.count("watch") >= 4)
+        await leader.wait_until(lambda: verbs.count("watch") >= 4)
         nodes.add(2)
-        await leader.until(lambda: leader.addresses == [A, B])
+        await leader.wait_until(lambda: leader.addresses == [A, B])
         assert (verbs.count("list"), leader.alert) == (list_count, "")
 
 
@@ -365,16 +367,16 @@ async def test_source_in_a_pod_uses_the_service_account_once_it_is_mounted(
     monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(kube.server.port))
     in_pod = partial(connection.ApiServerConnection, service_account=tmp_path)
     monkeypatch.setattr(connection, "ApiServerConnection", in_pod)
-    async with leading(nodes.url, None) as leader:
-        await leader.until(lambda: "in a pod, mount the service account token" in leader.alert)
+    async with running_leader(nodes.url, None) as leader:
+        await leader.wait_until(lambda: "in a pod, mount the service account token" in leader.alert)
         (tmp_path / "ca.crt").write_bytes(kube.server.ca_file.read_bytes())
         nodes.allow("list")
         (tmp_path / "token").write_text(kube.token())
-        await leader.until(lambda: "discovery.nodes=true" in leader.alert)
+        await leader.wait_until(lambda: "discovery.nodes=true" in leader.alert)
         nodes.allow("list", "watch")
-        await leader.until(lambda: leader.addresses == [A] and not leader.alert)
+        await leader.wait_until(lambda: leader.addresses == [A] and not leader.alert)
         nodes.cordon(1)
-        await leader.until(lambda: leader.targets[0].cordoned_node)
+        await leader.wait_until(lambda: leader.targets[0].cordoned_node)
 
 
 async def test_source_without_a_cluster_advises_a_kubeconfig(
@@ -382,8 +384,8 @@ async def test_source_without_a_cluster_advises_a_kubeconfig(
 ) -> None:
     monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
     monkeypatch.delenv("KUBECONFIG", raising=False)
-    async with leading("k8s://nodes", None) as leader:
-        await leader.until(lambda: "outside a pod, add kubeconfig=/PATH" in leader.alert)
+    async with running_leader("k8s://nodes", None) as leader:
+        await leader.wait_until(lambda: "outside a pod, add kubeconfig=/PATH" in leader.alert)
 
 
 async def test_variable_is_used_outside_a_pod_and_its_first_context_is_kept(
@@ -398,19 +400,19 @@ async def test_variable_is_used_outside_a_pod_and_its_first_context_is_kept(
     monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
     monkeypatch.setenv("KUBECONFIG", f"{kube.directory}/missing:{kubeconfig}")
     caplog.set_level("INFO")
-    async with leading(nodes.url, None) as leader:
-        await leader.until(lambda: leader.addresses == [A])
+    async with running_leader(nodes.url, None) as leader:
+        await leader.wait_until(lambda: leader.addresses == [A])
         assert f"uses the context {first_context!r} of {kubeconfig}" in caplog.text
         kubeconfig.write_text(json.dumps({**document, "current-context": "other"}))
         leader.discovery.set_leading(False)
         await trio.testing.wait_all_tasks_blocked()
         nodes.add(2)
         leader.discovery.set_leading(True)
-        await leader.until(lambda: leader.addresses == [A, B])
-    async with leading(f"{nodes.url}&context={first_context}", None) as leader:
-        await leader.until(lambda: leader.addresses == [A, B])
-    async with leading(f"{nodes.url}&context=typo", None) as leader:
-        await leader.until(lambda: "has no context 'typo'" in leader.alert)
+        await leader.wait_until(lambda: leader.addresses == [A, B])
+    async with running_leader(f"{nodes.url}&context={first_context}", None) as leader:
+        await leader.wait_until(lambda: leader.addresses == [A, B])
+    async with running_leader(f"{nodes.url}&context=typo", None) as leader:
+        await leader.wait_until(lambda: "has no context 'typo'" in leader.alert)
 
 
 async def test_node_that_is_being_removed_counts_as_cordoned(kube: Namespace) -> None:
@@ -420,8 +422,8 @@ async def test_node_that_is_being_removed_counts_as_cordoned(kube: Namespace) ->
         nodes.patch(number, spec={"taints": [{"key": key, "effect": "NoSchedule"}]})
     nodes.patch(4, metadata={"finalizers": ["example.org/termination"]})
     nodes.delete(4)
-    async with leading(nodes.url, kubeconfig) as leader:
-        await leader.until(lambda: leader.targets)
+    async with running_leader(nodes.url, kubeconfig) as leader:
+        await leader.wait_until(lambda: leader.targets)
         assert [bool(target.cordoned_node) for target in leader.targets] == [
             True,
             True,
@@ -437,11 +439,13 @@ async def test_internal_address_of_two_nodes_is_reported_unless_one_is_checked_e
     for number, address in enumerate((A, B), 1):
         nodes.add(number, [("InternalIP", "10.0.0.1"), ("ExternalIP", address)], {"n": str(number)})
     first, second = f"{nodes.url},n=1", f"{nodes.url},n=2"
-    async with leading(f"{first} {second}", kubeconfig) as leader:
-        await leader.until(lambda: "is checked at 10.0.0.1, but so is another node" in leader.alert)
+    async with running_leader(f"{first} {second}", kubeconfig) as leader:
+        await leader.wait_until(
+            lambda: "is checked at 10.0.0.1, but so is another node" in leader.alert
+        )
     urls = f"{first} {first}&publish=internal {second}&check-address=external"
-    async with leading(urls, kubeconfig) as leader:
-        await leader.until(lambda: len(leader.results) >= 3)
+    async with running_leader(urls, kubeconfig) as leader:
+        await leader.wait_until(lambda: len(leader.results) >= 3)
         assert (Target(B),) in [v for one in leader.results for v in one.values()]
         assert not leader.alert
 
@@ -467,15 +471,21 @@ async def test_status_entries_that_are_ignored_or_doubtful_are_reported(
     create_object(kube, "services", "front")
     set_addresses(kube, "services", "front", *status)
     url = f"k8s://{kube.name}/services/front{query}"
-    async with leading(url, kube.kubeconfig([READ_ALL])) as leader:
-        await leader.until(lambda: leader.addresses == addresses and re.match(alert, leader.alert))
+    async with running_leader(url, kube.kubeconfig([READ_ALL_RULE])) as leader:
+        await leader.wait_until(
+            lambda: leader.addresses == addresses and re.match(alert, leader.alert)
+        )
 
 
 async def test_address_without_a_host_name_is_reported_for_a_cname(kube: Namespace) -> None:
     create_object(kube, "services", "front")
     set_addresses(kube, "services", "front", A)
     url, policy = f"k8s://{kube.name}/services/front", Policy(record="CNAME")
-    async with leading(url, kube.kubeconfig([READ_ALL]), policy) as leader:
-        await leader.until(lambda: re.match("warning: .* a CNAME needs a host name", leader.alert))
+    async with running_leader(url, kube.kubeconfig([READ_ALL_RULE]), policy) as leader:
+        await leader.wait_until(
+            lambda: re.match("warning: .* a CNAME needs a host name", leader.alert)
+        )
         set_addresses(kube, "services", "front", A, CLOUD_NAME)
-        await leader.until(lambda: re.match("info: .* a CNAME needs a host name", leader.alert))
+        await leader.wait_until(
+            lambda: re.match("info: .* a CNAME needs a host name", leader.alert)
+        )

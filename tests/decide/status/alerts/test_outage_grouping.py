@@ -22,8 +22,8 @@ from tests.decide.status.alerts.outage_setup import (
     outages,
 )
 
-LAST_RESORT = "their addresses stay in DNS as a last resort"
-FIRST_THREE = "lb0.example.org, lb1.example.org, lb2.example.org"
+LAST_RESORT_TEXT = "their addresses stay in DNS as a last resort"
+LISTED_NAMES = "lb0.example.org, lb1.example.org, lb2.example.org"
 
 
 @pytest.mark.parametrize(
@@ -46,7 +46,7 @@ FIRST_THREE = "lb0.example.org, lb1.example.org, lb2.example.org"
             {},
             4,
             (
-                f"{WWW} is down: all 4 endpoints failed; {LAST_RESORT}"
+                f"{WWW} is down: all 4 endpoints failed; {LAST_RESORT_TEXT}"
                 ". Last check of 192.0.2.1: connection refused"
             ),
         ),
@@ -131,7 +131,7 @@ def test_mass_failure_raises_one_alert_with_one_approve_command() -> None:
     sim = many_balancers()
     fail_endpoints(sim, *[f"192.0.{i}.{j}" for i in range(10) for j in range(3)][:26])
     (outage,) = outages(sim)
-    held_ids = sim.held()
+    held_ids = sim.held_ids()
     assert outage.severity == "critical"
     assert outage.sentence == (
         "26 of 40 endpoints failed; 6 withdrawals are held for approval in 3 changes "
@@ -145,7 +145,7 @@ def test_mass_failure_raises_one_alert_with_one_approve_command() -> None:
     assert sim.command("approve", *held_ids).ok
     assert outage_texts(sim) == [
         (
-            f"26 of 40 endpoints failed and were withdrawn from DNS. This affects {FIRST_THREE} "
+            f"26 of 40 endpoints failed and were withdrawn from DNS. This affects {LISTED_NAMES} "
             "and 6 other names"
         )
     ]
@@ -158,7 +158,7 @@ def test_outage_alert_lists_names_with_no_healthy_endpoint() -> None:
     (sentence,) = outage_texts(sim)
     assert sentence == (
         "lb0.example.org, lb1.example.org and lb2.example.org are down: "
-        f"all 12 endpoints failed; {LAST_RESORT}"
+        f"all 12 endpoints failed; {LAST_RESORT_TEXT}"
         ". Last check of 192.0.0.0: connection refused"
     )
     fail_endpoints(sim, *[f"192.0.3.{j}" for j in range(4)])
@@ -170,7 +170,7 @@ def test_outage_alert_mentions_a_single_down_name_in_its_first_clause() -> None:
     fail_endpoints(sim, *[f"192.0.0.{j}" for j in range(4)], "192.0.1.1")
     (sentence,) = outage_texts(sim)
     assert sentence == (
-        f"lb0.example.org is down: all 4 endpoints failed; {LAST_RESORT}. "
+        f"lb0.example.org is down: all 4 endpoints failed; {LAST_RESORT_TEXT}. "
         "lb1.example.org is degraded (192.0.1.1 was withdrawn)"
         ". Last check of 192.0.0.0: connection refused"
     )
@@ -211,7 +211,7 @@ def test_outage_of_one_address_in_many_names_lists_only_three() -> None:
     assert outage_texts(sim) == [
         (
             "10 of 20 endpoints (all at 192.0.2.1) failed and were withdrawn from DNS. This "
-            f"affects {FIRST_THREE} and 7 other names"
+            f"affects {LISTED_NAMES} and 7 other names"
         )
     ]
 
@@ -222,7 +222,7 @@ def test_outage_alert_names_a_pause_only_while_it_delays_the_withdrawal() -> Non
     fail_endpoints(sim, "192.0.2.1")
     failed, rest = f"192.0.2.1 in {WWW} failed but is still in DNS", "; 1 of 2 endpoints healthy"
     assert outage_texts(sim) == [f"{failed}, because DNS updates are paused{rest}"]
-    sim.slow = True
+    sim.hold_writes = True
     assert sim.command("resume").ok
     assert outage_texts(sim) == [failed + rest]
 
@@ -265,7 +265,7 @@ def test_outage_that_takes_a_name_down_includes_its_earlier_failures() -> None:
     fail_endpoints(sim, "192.0.2.1")
     later, earlier = outages(sim)
     assert later.sentence == (
-        f"{WWW} is down: both endpoints failed; {LAST_RESORT}. "
+        f"{WWW} is down: both endpoints failed; {LAST_RESORT_TEXT}. "
         f"{API} is degraded (192.0.2.1 was withdrawn)"
         ". Last check of 192.0.2.1: connection refused"
     )
@@ -285,7 +285,7 @@ def test_earlier_outage_stays_separate_if_it_affects_another_name() -> None:
     fail_endpoints(sim, "192.0.2.1")
     later, earlier = outages(sim)
     assert (
-        later.sentence == f"{WWW} is down: both endpoints failed; {LAST_RESORT}"
+        later.sentence == f"{WWW} is down: both endpoints failed; {LAST_RESORT_TEXT}"
         ". Last check of 192.0.2.1: connection refused"
     )
     assert earlier.part_of is None

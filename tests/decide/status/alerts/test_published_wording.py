@@ -34,7 +34,7 @@ def test_restore_is_reported_as_partial_while_a_foreign_address_awaits_approval(
 def test_outage_alert_reports_rejected_withdrawals() -> None:
     sim = many_balancers()
     fail_endpoints(sim, *[f"192.0.{i}.{j}" for i in range(10) for j in range(3)][:26])
-    for id_ in list(sim.held()):
+    for id_ in list(sim.held_ids()):
         sim.command("drop", id_)
     (sentence,) = outage_texts(sim)
     assert "; 6 withdrawals were rejected by an operator. " in sentence

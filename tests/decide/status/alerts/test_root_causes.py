@@ -118,7 +118,7 @@ def test_several_failing_zones_of_one_provider_raise_one_alert() -> None:
 
 def test_zone_alert_carries_the_server_that_does_not_respond() -> None:
     sim = ControllerSim(settings(balancer("www.example.org", "192.0.2.1")))
-    sim.fail_read.append(Failure("temporary", "any text", silent_server="192.0.2.53:53"))
+    sim.read_failures.append(Failure("temporary", "any text", silent_server="192.0.2.53:53"))
     sim.start()
     (alert,) = (one for one in sim.status.attention if one.kind == "zone-error")
     assert alert.facts == AlertFacts(server="192.0.2.53:53", provider_error="any text")

@@ -16,9 +16,9 @@ from dnslbctl.console.forms.base import parse_duration
 from dnslbctl.console.forms.membership import PREVIOUS_INDEX, add_member_form
 from dnslbctl.state.viewmodel import ViewModel
 from tests.dnslbctl.console.actions import submit, to_endpoint
-from tests.dnslbctl.console.driver import ConsoleDriver, drive, driven
-from tests.dnslbctl.console.fault_proxy import wire
-from tests.dnslbctl.console.sample_data import RAFT
+from tests.dnslbctl.console.driver import ConsoleDriver, run_console, run_console_async
+from tests.dnslbctl.console.fault_proxy import fault_proxy
+from tests.dnslbctl.console.sample_data import RAFT_VIEW
 from tests.dnslbctl.daemon import Daemon
 from tests.doubles.operations import NOW_WALL
 
@@ -27,25 +27,25 @@ def test_form_keeps_its_state_after_failover_to_another_member(
     tmp_path: Path, daemon: Daemon
 ) -> None:
     async def main() -> None:
-        async with wire(tmp_path / "a", daemon.path) as first:
+        async with fault_proxy(tmp_path / "a", daemon.path) as first_proxy:
             # The second one is reached only when the test allows it.
-            second = type(first)(tmp_path / "b", daemon.path)
+            second_proxy = type(first_proxy)(tmp_path / "b", daemon.path)
 
-            async def hand(driver: ConsoleDriver) -> None:
+            async def scenario(driver: ConsoleDriver) -> None:
                 await driver.press("3", "g", "r")
                 assert driver.console.focused is driver.form.query_one("#confirm")
                 await driver.write("ye")
-                await first.cut()
-                await driver.until_shown("no connection to the daemon", "input")
+                await first_proxy.disconnect()
+                await driver.wait_text("no connection to the daemon", "input")
                 await driver.write("s")
                 assert driver.form.query_one("#do", Button).disabled
-                await second.start()
-                await driver.until(lambda: not driver.form.query_one("#do", Button).disabled)
+                await second_proxy.start()
+                await driver.wait_until(lambda: not driver.form.query_one("#do", Button).disabled)
                 assert driver.form_value() == "yes"
 
-            clients = [Client(str(path), 10.0) for path in (first.path, second.path)]
-            await driven(DaemonConnection(clients), hand)
-            await second.cut()
+            clients = [Client(str(path), 10.0) for path in (first_proxy.path, second_proxy.path)]
+            await run_console_async(DaemonConnection(clients), scenario)
+            await second_proxy.disconnect()
 
     asyncio.run(main())
 
@@ -53,22 +53,22 @@ def test_form_keeps_its_state_after_failover_to_another_member(
 def test_a_drain_is_prolonged_or_ended(daemon: Daemon) -> None:
     endpoint, lb = "http://203.0.113.13:80", "img.example.org"
 
-    async def hand(driver: ConsoleDriver) -> None:
+    async def scenario(driver: ConsoleDriver) -> None:
         await to_endpoint(driver, "drained")
         await driver.press("d")
         # At once: the field for the duration is there as soon as it is called for.
-        await driver.burst("j", "tab", "4", "h")
-        await driver.until_shown(
+        await driver.press_at_once("j", "tab", "4", "h")
+        await driver.wait_text(
             "the drain expires at 04:00:00Z",
             "the current drain expires at 00:30:00Z",
             f"dnslbctl --lb {lb} drain {endpoint}",
         )
         await submit(driver)
-        await driver.until_shown("Close")
+        await driver.wait_text("Close")
         await driver.press("enter", "d", "enter", "enter")
-        await driver.until_shown("Close")
+        await driver.wait_text("Close")
 
-    drive(daemon.path, hand)
+    run_console(daemon.path, scenario)
     assert [replace(c, by="", id="") for c, _ in daemon.fake_ops.commands] == [
         Command(
             "drain", (endpoint,), "", "disk swap INC-4471", lb, NOW_WALL + 4 * 3600, for_s=4 * 3600
@@ -79,12 +79,12 @@ def test_a_drain_is_prolonged_or_ended(daemon: Daemon) -> None:
 
 def test_transfer_form_names_the_next_leader(daemon: Daemon) -> None:
     """Among the members with a complete log, the daemon would choose the last by name."""
-    every = tuple(replace(m, reached=True, lag=0, suffrage="voter") for m in RAFT.members)
-    daemon.fake_ops.members = replace(RAFT, members=every)
+    voters = tuple(replace(m, reached=True, lag=0, suffrage="voter") for m in RAFT_VIEW.members)
+    daemon.fake_ops.members = replace(RAFT_VIEW, members=voters)
 
-    async def hand(driver: ConsoleDriver) -> None:
+    async def scenario(driver: ConsoleDriver) -> None:
         await driver.press("t")
-        for key, who in (
+        for key, next_leader in (
             ("", "waw-4"),
             ("j", "fra-2"),
             ("down", "ams-3"),
@@ -93,32 +93,32 @@ def test_transfer_form_names_the_next_leader(daemon: Daemon) -> None:
             ("right", "fra-2"),
         ):
             await driver.press(*key.split())
-            assert driver.form.values()["to"] == who, key
-        await driver.until_shown("fra-1 steps down, and fra-2 becomes the leader")
+            assert driver.form.values()["to"] == next_leader, key
+        await driver.wait_text("fra-1 steps down, and fra-2 becomes the leader")
         await submit(driver)
-        await driver.until_shown("fra-2 is now the leader")
+        await driver.wait_text("fra-2 is now the leader")
 
-    drive(daemon.path, hand)
+    run_console(daemon.path, scenario)
 
 
 def test_a_form_is_usable_in_any_size(daemon: Daemon) -> None:
     """The prompt, the focused field and the buttons are visible, and no input is lost."""
 
-    async def hand(driver: ConsoleDriver) -> None:
+    async def scenario(driver: ConsoleDriver) -> None:
         await driver.press("4", "x", "right", "tab")
         await driver.write("ye")
         for size in ((60, 15), (80, 24), (60, 15)):
             await driver.pilot.resize_terminal(*size)
-            await driver.until_shown(" ye ", "type y to confirm", "Cancel")
+            await driver.wait_text(" ye ", "type y to confirm", "Cancel")
         await driver.press("pagedown")
-        await driver.until_shown("dnslbctl approve 5f1c9a02")
+        await driver.wait_text("dnslbctl approve 5f1c9a02")
         field = driver.form.query_one("#confirm", Input)
         assert driver.console.focused is field
         await driver.write("s")
         await driver.press("enter", "enter")
-        await driver.until_shown("Close")
+        await driver.wait_text("Close")
 
-    drive(daemon.path, hand)
+    run_console(daemon.path, scenario)
     assert [command.kind for command, _ in daemon.fake_ops.commands] == ["approve"]
 
 
@@ -149,25 +149,25 @@ def test_commands_work_with_older_daemon_without_preview(
     daemon: Daemon, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Every command still works, and needs confirmation."""
-    ask = DaemonConnection.post
+    real_post = DaemonConnection.post
 
     async def post(
         client: DaemonConnection, target: str, value: object, wait_s: float = 0.0
     ) -> Reply:
-        return await ask(client, target.replace("/preview", "/unknown"), value, wait_s)
+        return await real_post(client, target.replace("/preview", "/unknown"), value, wait_s)
 
     monkeypatch.setattr(DaemonConnection, "post", post)
 
-    async def hand(driver: ConsoleDriver) -> None:
+    async def scenario(driver: ConsoleDriver) -> None:
         await to_endpoint(driver, "www", "192.0.2.11")
         await driver.press("d")
         await driver.write("disk swap")
-        await driver.until_shown("no preview", "type y to confirm")
+        await driver.wait_text("no preview", "type y to confirm")
         await driver.press("tab", "tab")
         await driver.write("y")
         await submit(driver)
-        await driver.until_shown("done")
+        await driver.wait_text("done")
 
-    drive(daemon.path, hand)
-    ((found, _),) = daemon.fake_ops.commands
-    assert (found.kind, found.lb, found.insist) == ("drain", "www.example.org", False)
+    run_console(daemon.path, scenario)
+    ((command, _),) = daemon.fake_ops.commands
+    assert (command.kind, command.lb, command.insist) == ("drain", "www.example.org", False)

@@ -13,10 +13,10 @@ from textual.widgets import Button, Input
 from dnslb.errors import CommandRefused
 from dnslb.model.election.cluster import ClusterCommand, ClusterReply
 from tests.dnslbctl.console.actions import reset_view, submit
-from tests.dnslbctl.console.driver import ConsoleDriver, drive, driven
+from tests.dnslbctl.console.driver import ConsoleDriver, run_console, run_console_async
 from tests.dnslbctl.console.fake_cluster import Cluster
-from tests.dnslbctl.console.fault_proxy import wire
-from tests.dnslbctl.console.sample_data import CROWD, RAFT
+from tests.dnslbctl.console.fault_proxy import fault_proxy
+from tests.dnslbctl.console.sample_data import BUSY_STATUS, RAFT_VIEW
 from tests.dnslbctl.daemon import Daemon
 from tests.doubles.operations import make_alert
 
@@ -30,7 +30,7 @@ async def add_voter(driver: ConsoleDriver) -> None:
     await driver.press("a")
 
 
-async def add_another(driver: ConsoleDriver) -> None:
+async def add_nonvoter(driver: ConsoleDriver) -> None:
     await driver.press("n")
     await driver.write("ber-5")
     await driver.press("tab")
@@ -57,15 +57,15 @@ async def snapshot(driver: ConsoleDriver) -> None:
 
 
 INDEX = "183911"
-AS_BEFORE = [(m.id, m.role) for m in RAFT.members]
+INITIAL_ROLES = [(m.id, m.role) for m in RAFT_VIEW.members]
 
 
-async def until_index(driver: ConsoleDriver) -> None:
+async def wait_for_index(driver: ConsoleDriver) -> None:
     """Wait until the form has fetched the index from the daemon."""
-    await driver.until(lambda: driver.form.query_one("#previous_index", Input).value == INDEX)
+    await driver.wait_until(lambda: driver.form.query_one("#previous_index", Input).value == INDEX)
 
 
-ORDERS = [
+COMMAND_CASES = [
     (
         add_voter,
         "add_voter",
@@ -73,7 +73,7 @@ ORDERS = [
         "waw-4 is now a voter (configuration index 184211)",
     ),
     (
-        add_another,
+        add_nonvoter,
         "add_nonvoter",
         ("ber-5", "10.20.5.5:3648", INDEX),
         "ber-5 is now a non-voter (configuration index 184211)",
@@ -98,216 +98,216 @@ ORDERS = [
     ),
     (snapshot, "snapshot", (), "snapshot written and log compacted"),
 ]
-SOME_OR_ALL = pytest.mark.parametrize(
-    "orders", [ORDERS[::3], pytest.param(ORDERS, marks=pytest.mark.long)], ids=("some", "all")
+EACH_CASE_SET = pytest.mark.parametrize(
+    "orders",
+    [COMMAND_CASES[::3], pytest.param(COMMAND_CASES, marks=pytest.mark.long)],
+    ids=("some", "all"),
 )
 
 
 def test_membership_command_is_sent_and_result_is_shown(daemon: Daemon) -> None:
     cluster = daemon.fake_ops
 
-    async def hand(driver: ConsoleDriver) -> None:
-        for fill, name, arguments, told in ORDERS:
-            await fill(driver)
+    async def scenario(driver: ConsoleDriver) -> None:
+        for fill_form, name, arguments, expected_text in COMMAND_CASES:
+            await fill_form(driver)
             if INDEX in arguments:
-                await until_index(driver)
-            await driver.until_shown(f"dnslbctl raft {name.replace('_', '-')}")
+                await wait_for_index(driver)
+            await driver.wait_text(f"dnslbctl raft {name.replace('_', '-')}")
             await submit(driver)
-            await driver.until_shown(told, "Close")
-            cluster.members = RAFT
+            await driver.wait_text(expected_text, "Close")
+            cluster.members = RAFT_VIEW
             cluster.execute = Cluster(cluster).execute  # type: ignore[method-assign]
-            await driver.until(lambda: members(driver) == AS_BEFORE)
+            await driver.wait_until(lambda: members(driver) == INITIAL_ROLES)
             await reset_view(driver)
 
-    drive(daemon.path, hand)
-    sent = [
+    run_console(daemon.path, scenario)
+    sent_commands = [
         (c.name, c.arguments) for c in cluster.cluster_commands if c.name != "get_configuration"
     ]
-    assert sent == [(name, arguments) for _, name, arguments, _ in ORDERS]
+    assert sent_commands == [(name, arguments) for _, name, arguments, _ in COMMAND_CASES]
 
 
-@SOME_OR_ALL
+@EACH_CASE_SET
 def test_a_form_cancelled_sends_nothing(daemon: Daemon, orders: list[Any]) -> None:
-    async def hand(driver: ConsoleDriver) -> None:
-        for fill, *_ in orders:
-            await fill(driver)
-            assert driver.forms == 1, fill
+    async def scenario(driver: ConsoleDriver) -> None:
+        for fill_form, *_ in orders:
+            await fill_form(driver)
+            assert driver.form_count == 1, fill_form
             await driver.press("escape")
-            assert driver.forms == 0
+            assert driver.form_count == 0
             await reset_view(driver)
 
-    drive(daemon.path, hand)
+    run_console(daemon.path, scenario)
     assert {c.name for c in daemon.fake_ops.cluster_commands} == {"get_configuration"}
 
 
-@SOME_OR_ALL
+@EACH_CASE_SET
 def test_refused_command_keeps_form_open_for_correction(daemon: Daemon, orders: list[Any]) -> None:
-    real = daemon.fake_ops.execute
+    real_execute = daemon.fake_ops.execute
 
     async def refuse(command: ClusterCommand) -> ClusterReply:
         if command.name == "get_configuration":
-            return await real(command)
+            return await real_execute(command)
         raise CommandRefused(f"no {command.name} now")
 
-    async def hand(driver: ConsoleDriver) -> None:
+    async def scenario(driver: ConsoleDriver) -> None:
         daemon.fake_ops.execute = refuse  # type: ignore[method-assign]
-        for fill, name, *_ in orders:
-            await fill(driver)
+        for fill_form, name, *_ in orders:
+            await fill_form(driver)
             await submit(driver)
-            await driver.until_shown(f"✗ no {name} now", "Cancel")
+            await driver.wait_text(f"✗ no {name} now", "Cancel")
             assert not driver.form.query_one("#do", Button).disabled
             await reset_view(driver)
-        assert members(driver) == AS_BEFORE
+        assert members(driver) == INITIAL_ROLES
 
-    drive(daemon.path, hand)
+    run_console(daemon.path, scenario)
 
 
-@SOME_OR_ALL
+@EACH_CASE_SET
 def test_lost_response_is_not_reported_as_success(
     tmp_path: Path, daemon: Daemon, orders: list[Any]
 ) -> None:
-    shown = daemon.fake_ops
+    fake_ops = daemon.fake_ops
 
     async def main() -> None:
-        async with wire(tmp_path / "w", daemon.path) as between:
+        async with fault_proxy(tmp_path / "w", daemon.path) as proxy:
 
-            async def hand(driver: ConsoleDriver) -> None:
-                between.cut_at = "POST"  # the index is not reported either, and 0 stays
-                for fill, *_ in orders:
-                    await fill(driver)
+            async def scenario(driver: ConsoleDriver) -> None:
+                proxy.disconnect_on = "POST"  # the index is not reported either, and 0 stays
+                for fill_form, *_ in orders:
+                    await fill_form(driver)
                     await submit(driver)
-                    await driver.until_shown("the command may or may", "been executed", "Close")
-                    shown.members = RAFT
-                    shown.execute = Cluster(shown).execute  # type: ignore[method-assign]
-                    await driver.until(lambda: members(driver) == AS_BEFORE)
+                    await driver.wait_text("the command may or may", "been executed", "Close")
+                    fake_ops.members = RAFT_VIEW
+                    fake_ops.execute = Cluster(fake_ops).execute  # type: ignore[method-assign]
+                    await driver.wait_until(lambda: members(driver) == INITIAL_ROLES)
                     await reset_view(driver)
 
-            await driven(between.path, hand)
+            await run_console_async(proxy.path, scenario)
 
     asyncio.run(main())
-    sent = [c.name for c in shown.cluster_commands if c.name != "get_configuration"]
-    assert sent == [name for _, name, *_ in orders], "each once"
+    sent_commands = [c.name for c in fake_ops.cluster_commands if c.name != "get_configuration"]
+    assert sent_commands == [name for _, name, *_ in orders], "each once"
 
 
 def test_concurrent_configuration_change_causes_refusal(daemon: Daemon) -> None:
-    async def hand(driver: ConsoleDriver) -> None:
+    async def scenario(driver: ConsoleDriver) -> None:
         await add_voter(driver)
-        await until_index(driver)
+        await wait_for_index(driver)
         await driver.press("tab", "tab")
         await driver.press(*["backspace"] * 6)
         await driver.write("183000")
         await submit(driver)
-        await driver.until_shown("the configuration is at index 183911, not 183000")
+        await driver.wait_text("the configuration is at index 183911, not 183000")
         assert not driver.form.query_one("#do", Button).disabled
 
-    drive(daemon.path, hand)
+    run_console(daemon.path, scenario)
 
 
 def test_form_shows_resulting_voter_count_and_quorum(daemon: Daemon) -> None:
-    async def hand(driver: ConsoleDriver) -> None:
+    async def scenario(driver: ConsoleDriver) -> None:
         await add_voter(driver)
-        await driver.until_shown(
+        await driver.wait_text(
             "voters 3 → 4, quorum 2 → 3",
             "failure tolerance 0 → 0 (3 of 4 voters up once it has joined)",
             "4 voters have the same failure tolerance as 3",
             "a voter is unreachable; consider removing it first",
         )
         await driver.press("escape", "3", "G", "r")
-        await driver.until_shown("no quorum would remain: 1 of 2 other voters are down")
+        await driver.wait_text("no quorum would remain: 1 of 2 other voters are down")
         assert driver.form.query_one("#do", Button).disabled
 
-    drive(daemon.path, hand)
+    run_console(daemon.path, scenario)
 
 
 def test_enter_advances_through_fields_to_submit_and_never_cancels(daemon: Daemon) -> None:
-    async def hand(driver: ConsoleDriver) -> None:
+    async def scenario(driver: ConsoleDriver) -> None:
         await driver.press("n", "enter", "enter", "enter", "enter")
-        assert driver.forms == 1, "what lacks is said, and where one was one stays"
+        assert driver.form_count == 1, "what lacks is said, and where one was one stays"
         await driver.press("escape", "t", "enter")
         assert driver.console.focused is driver.form.query_one("#do", Button)
         await driver.press("enter")
-        await driver.until_shown("is now the leader (term 43", "Close")
+        await driver.wait_text("is now the leader (term 43", "Close")
 
-    drive(daemon.path, hand)
+    run_console(daemon.path, scenario)
 
 
 def test_member_details_show_address_and_config_digest(daemon: Daemon) -> None:
-    one = RAFT.members[1]
+    member = RAFT_VIEW.members[1]
 
-    async def hand(driver: ConsoleDriver) -> None:
+    async def scenario(driver: ConsoleDriver) -> None:
         await driver.press("3", "G", "enter")
-        await driver.until_shown(one.address, one.config_digest, "quorum 2")
-        assert driver.forms == 1
+        await driver.wait_text(member.address, member.config_digest, "quorum 2")
+        assert driver.form_count == 1
 
-    drive(daemon.path, hand)
+    run_console(daemon.path, scenario)
 
 
 def test_member_alert_navigates_to_that_member(daemon: Daemon) -> None:
-    silent = make_alert("warning", "raft-silent", "ams-3")
-    daemon.fake_ops.set_status(replace(CROWD, attention=(silent,)))
+    alert = make_alert("warning", "raft-silent", "ams-3")
+    daemon.fake_ops.set_status(replace(BUSY_STATUS, attention=(alert,)))
 
-    async def hand(driver: ConsoleDriver) -> None:
-        await driver.until_shown("ams-3 is down")
+    async def scenario(driver: ConsoleDriver) -> None:
+        await driver.wait_text("ams-3 is down")
         await driver.press("r")
-        await driver.until_shown("Remove a member", "to confirm")
+        await driver.wait_text("Remove a member", "to confirm")
         await driver.press("escape", "enter")
         assert driver.console.lists.active == "members"
         assert driver.console.selection.key() == "ams-3"
 
-    drive(daemon.path, hand)
+    run_console(daemon.path, scenario)
 
 
 def test_remove_form_explains_how_to_add_member_back(daemon: Daemon) -> None:
-    async def hand(driver: ConsoleDriver) -> None:
+    async def scenario(driver: ConsoleDriver) -> None:
         await remove(driver)
-        await driver.until_shown(
-            "stop the member afterwards; add-voter can re-add it with its data"
-        )
+        await driver.wait_text("stop the member afterwards; add-voter can re-add it with its data")
         assert not driver.form.query_one("#do", Button).disabled
 
-    drive(daemon.path, hand)
+    run_console(daemon.path, scenario)
 
 
 def test_leadership_transfer_is_disabled_without_leader(daemon: Daemon) -> None:
-    daemon.fake_ops.members = replace(RAFT, role="follower", leader=None)
+    daemon.fake_ops.members = replace(RAFT_VIEW, role="follower", leader=None)
 
-    async def hand(driver: ConsoleDriver) -> None:
-        await driver.until_shown("commands are refused.")
+    async def scenario(driver: ConsoleDriver) -> None:
+        await driver.wait_text("commands are refused.")
         await driver.press("t")
-        await driver.until_shown("there is no leader; an election usually")
+        await driver.wait_text("there is no leader; an election usually")
         assert driver.form.query_one("#do", Button).disabled
 
-    drive(daemon.path, hand)
+    run_console(daemon.path, scenario)
 
 
 def test_transfer_form_warns_about_lagging_or_differing_target(daemon: Daemon) -> None:
     members = tuple(
         replace(m, suffrage="voter", lag=5000, role="follower") if m.id == "waw-4" else m
-        for m in RAFT.members
+        for m in RAFT_VIEW.members
     )
-    daemon.fake_ops.members = replace(RAFT, members=members)
+    daemon.fake_ops.members = replace(RAFT_VIEW, members=members)
 
-    async def hand(driver: ConsoleDriver) -> None:
+    async def scenario(driver: ConsoleDriver) -> None:
         await driver.press("3", "g", "down", "t")
-        await driver.until_shown(
+        await driver.wait_text(
             "it is 5,000 entries behind and must catch up first",
             "it runs version 0.2.0; this member runs 0.1.0",
             "its configuration differs",
         )
-        assert driver.forms == 1
+        assert driver.form_count == 1
 
-    drive(daemon.path, hand)
+    run_console(daemon.path, scenario)
 
 
 @pytest.mark.parametrize("election", ["singleton", "k8s"])
 def test_membership_keys_show_notice_without_raft(daemon: Daemon, election: str) -> None:
-    async def hand(driver: ConsoleDriver) -> None:
+    async def scenario(driver: ConsoleDriver) -> None:
         for key in ("a", "n", "t", "m", "r"):
             await driver.press("3", key)
-            assert driver.forms == 0
+            assert driver.form_count == 0
             driver.clock_s[0] += 5
         refusal = f"membership commands need Raft; this instance uses election = {election}"
-        assert driver.told == [refusal] * 5
+        assert driver.notifications == [refusal] * 5
 
-    drive(daemon.path, hand)
+    run_console(daemon.path, scenario)
     assert daemon.fake_ops.cluster_commands == []

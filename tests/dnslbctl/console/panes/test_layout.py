@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from dnslbctl.console.panes.pane_heights import HeightDemand, allocate
-from tests.dnslbctl.console.driver import ConsoleDriver, drive
-from tests.dnslbctl.console.sample_data import CROWD, RAFT, entry
+from dnslbctl.console.panes.pane_heights import HeightDemand, allocate_heights
+from tests.dnslbctl.console.driver import ConsoleDriver, run_console
+from tests.dnslbctl.console.sample_data import BUSY_STATUS, RAFT_VIEW, entry
 from tests.dnslbctl.daemon import Daemon
 
 SIZE = (160, 48)
@@ -14,35 +14,35 @@ SIZE = (160, 48)
 
 def text_in(driver: ConsoleDriver, selector: str) -> str:
     """Return the words inside one widget, with its lines joined."""
-    box = driver.console.screen.query_one(selector).region
-    lines = [row[box.x : box.right] for row in driver.rows()[box.y : box.bottom]]
+    region = driver.console.screen.query_one(selector).region
+    lines = [row[region.x : region.right] for row in driver.rows()[region.y : region.bottom]]
     return " ".join(" ".join(lines).replace("┃", " ").split())
 
 
 def test_alerts_events_and_members_are_shown_in_full(daemon: Daemon) -> None:
     message = " ".join(f"word{i}" for i in range(40))
 
-    async def hand(driver: ConsoleDriver) -> None:
+    async def scenario(driver: ConsoleDriver) -> None:
         # Without a quorum, the summary below the members takes two lines.
-        members = tuple(replace(m, reached=m.is_self or None) for m in RAFT.members)
-        daemon.fake_ops.members = replace(RAFT, role="candidate", leader=None, members=members)
+        members = tuple(replace(m, reached=m.is_self or None) for m in RAFT_VIEW.members)
+        daemon.fake_ops.members = replace(RAFT_VIEW, role="candidate", leader=None, members=members)
         daemon.emit_event_soon(entry("verdict", message, 0))
-        await driver.until_shown("word39", "NO LEADER")
+        await driver.wait_text("word39", "NO LEADER")
         assert message in text_in(driver, "#events")
-        assert CROWD.attention[0].sentence in text_in(driver, "#now").replace(" 11m ", " ")
+        assert BUSY_STATUS.attention[0].sentence in text_in(driver, "#now").replace(" 11m ", " ")
         for member in members:
             assert member.id in text_in(driver, "#members")
         assert " votes " in text_in(driver, "#endpoints")
 
-    drive(daemon.path, hand, size=SIZE)
+    run_console(daemon.path, scenario, size=SIZE)
 
 
 def test_wrapped_rows_scroll_and_are_clicked_as_a_whole(daemon: Daemon) -> None:
-    async def hand(driver: ConsoleDriver) -> None:
+    async def scenario(driver: ConsoleDriver) -> None:
         for i in range(12):
             daemon.emit_event_soon(entry("verdict", f"first{i}. {'filler ' * 14}last{i}.", 0))
         await driver.press("5")
-        await driver.until_shown("last11.")
+        await driver.wait_text("last11.")
         await driver.pilot.click("#events", offset=(30, 5))
         await driver.settle()
         assert "first10." in next(row for row in driver.rows() if row.startswith("│>"))
@@ -52,26 +52,26 @@ def test_wrapped_rows_scroll_and_are_clicked_as_a_whole(daemon: Daemon) -> None:
         await driver.press("G")
         assert "fra-1 leads, term 42" in driver.text
 
-    drive(daemon.path, hand)
+    run_console(daemon.path, scenario)
 
 
 def test_ctrl_c_quits_even_while_a_form_is_open(daemon: Daemon) -> None:
-    async def hand(driver: ConsoleDriver) -> None:
+    async def scenario(driver: ConsoleDriver) -> None:
         await driver.press("p")
-        assert driver.forms == 1
+        assert driver.form_count == 1
         await driver.press("ctrl+c")
         assert driver.console.return_code == 0
 
-    drive(daemon.path, hand)
+    run_console(daemon.path, scenario)
 
 
 def test_repaint_after_shutdown_does_nothing(daemon: Daemon) -> None:
     consoles = []
 
-    async def hand(driver: ConsoleDriver) -> None:
+    async def scenario(driver: ConsoleDriver) -> None:
         consoles.append(driver.console)
 
-    drive(daemon.path, hand, size=SIZE)
+    run_console(daemon.path, scenario, size=SIZE)
     (console,) = consoles
     console._changed_parts = {"members"}
     console.paint()
@@ -79,23 +79,25 @@ def test_repaint_after_shutdown_does_nothing(daemon: Daemon) -> None:
 
 
 def test_changing_a_choice_withdraws_the_confirmation(daemon: Daemon) -> None:
-    async def hand(driver: ConsoleDriver) -> None:
+    async def scenario(driver: ConsoleDriver) -> None:
         await driver.press("4", "x", "right", "tab", "y")
         assert "type y to confirm" not in driver.text
         await driver.press("shift+tab", "left", "right")
         assert "type y to confirm" in driver.text
 
-    drive(daemon.path, hand)
+    run_console(daemon.path, scenario)
 
 
 def test_spare_lines_go_to_the_last_pane() -> None:
-    assert allocate(30, [HeightDemand(5, 8), HeightDemand(5, 10)]) == [8, 22]
+    assert allocate_heights(30, [HeightDemand(5, 8), HeightDemand(5, 10)]) == [8, 22]
 
 
 def test_scarce_lines_are_shared_after_the_minimums() -> None:
-    assert allocate(20, [HeightDemand(10, 10), HeightDemand(3, 50), HeightDemand(3, 50)]) == [
+    assert allocate_heights(
+        20, [HeightDemand(10, 10), HeightDemand(3, 50), HeightDemand(3, 50)]
+    ) == [
         10,
         5,
         5,
     ]
-    assert allocate(8, [HeightDemand(10, 10), HeightDemand(3, 50)]) == [5, 3]
+    assert allocate_heights(8, [HeightDemand(10, 10), HeightDemand(3, 50)]) == [5, 3]

@@ -11,7 +11,7 @@ from tests.patience import poll_attempts
 
 
 @pytest.mark.parametrize(
-    ("typed", "expected"),
+    ("input_text", "expected"),
     [
         ("\x1b[B", ["down"]),
         ("\x1bOA", ["up"]),
@@ -22,10 +22,12 @@ from tests.patience import poll_attempts
         ("\x1b", ["escape"]),
     ],
 )
-def test_split_escape_sequence_is_reassembled_into_one_key(typed: str, expected: list[str]) -> None:
-    sent: list[Message] = []
-    pieces = EscapeSequenceBuffer(sent.append)
-    for character in typed:
-        pieces.feed(Key("escape" if character == "\x1b" else character, character))
-    assert any(len(sent) == len(expected) for _ in poll_attempts())
-    assert [key.key for key in sent if isinstance(key, Key)] == expected
+def test_split_escape_sequence_is_reassembled_into_one_key(
+    input_text: str, expected: list[str]
+) -> None:
+    messages: list[Message] = []
+    buffer = EscapeSequenceBuffer(messages.append)
+    for character in input_text:
+        buffer.feed(Key("escape" if character == "\x1b" else character, character))
+    assert any(len(messages) == len(expected) for _ in poll_attempts())
+    assert [key.key for key in messages if isinstance(key, Key)] == expected

@@ -7,7 +7,7 @@ from dataclasses import replace
 from dnslb.model.views.status import LoadBalancerView
 from dnslbctl.console.widgets.rowlist import RowList
 from tests.dnslbctl.console.driver import ConsoleDriver
-from tests.dnslbctl.console.sample_data import CROWD
+from tests.dnslbctl.console.sample_data import BUSY_STATUS
 
 
 def row_list(driver: ConsoleDriver, pane: str = "endpoints") -> RowList:
@@ -21,6 +21,6 @@ def cursor_line(driver: ConsoleDriver) -> str:
 
 
 def with_balancer_down(name: str) -> dict[str, LoadBalancerView]:
-    lbs = dict(CROWD.loadbalancers)
+    lbs = dict(BUSY_STATUS.loadbalancers)
     lbs[name] = replace(lbs[name], state="down", living=0)
     return lbs

@@ -5,19 +5,19 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 
-from tests.dnslbctl.console.driver import ConsoleDriver, driven
-from tests.dnslbctl.console.sample_data import CROWD
+from tests.dnslbctl.console.driver import ConsoleDriver, run_console_async
+from tests.dnslbctl.console.sample_data import BUSY_STATUS
 from tests.dnslbctl.console.widgets.row_lists import cursor_line, row_list, with_balancer_down
 from tests.dnslbctl.daemon import Daemon
 
-REORDERED_STATUS = replace(CROWD, loadbalancers=with_balancer_down("www.example.org"))
+REORDERED_STATUS = replace(BUSY_STATUS, loadbalancers=with_balancer_down("www.example.org"))
 
 
 async def show_reordered_status(driver: ConsoleDriver, daemon: Daemon) -> None:
     """Make another name the worst one, and wait until the console knows that."""
     daemon.fake_ops.set_status(REORDERED_STATUS)
     model = driver.console.model
-    await driver.until(lambda: model.lbs["www.example.org"].head["state"] == "down")
+    await driver.wait_until(lambda: model.lbs["www.example.org"].head["state"] == "down")
 
 
 def test_list_keeps_its_order_while_the_operator_chooses_a_row(daemon: Daemon) -> None:
@@ -39,7 +39,7 @@ def test_list_keeps_its_order_while_the_operator_chooses_a_row(daemon: Daemon) -
         assert row_list(driver).keys[0] == "www.example.org"
         assert cursor_line(driver) == row
 
-    asyncio.run(driven(daemon.path, interact, still_s=3.0))
+    asyncio.run(run_console_async(daemon.path, interact, still_s=3.0))
 
 
 def test_key_is_ignored_if_row_under_cursor_just_changed(daemon: Daemon) -> None:
@@ -50,9 +50,9 @@ def test_key_is_ignored_if_row_under_cursor_just_changed(daemon: Daemon) -> None
         await show_reordered_status(driver, daemon)
         assert "192.0.2.10" in cursor_line(driver)
         await driver.press("d")
-        assert driver.forms == 0
-        assert "the selection just moved to another row" in driver.told[0]
+        assert driver.form_count == 0
+        assert "the selection just moved to another row" in driver.notifications[0]
         await driver.press("d")
-        await driver.until_shown("192.0.2.10 of www.example.org")
+        await driver.wait_text("192.0.2.10 of www.example.org")
 
-    asyncio.run(driven(daemon.path, interact, still_s=3.0))
+    asyncio.run(run_console_async(daemon.path, interact, still_s=3.0))

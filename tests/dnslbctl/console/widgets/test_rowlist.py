@@ -7,8 +7,8 @@ from dataclasses import replace
 from textual.events import MouseScrollDown, MouseScrollUp
 from textual.widgets import Input
 
-from tests.dnslbctl.console.driver import ConsoleDriver, drive
-from tests.dnslbctl.console.sample_data import CROWD, endpoint_views, entry
+from tests.dnslbctl.console.driver import ConsoleDriver, run_console
+from tests.dnslbctl.console.sample_data import BUSY_STATUS, endpoint_views, entry
 from tests.dnslbctl.console.widgets.row_lists import cursor_line, row_list, with_balancer_down
 from tests.dnslbctl.daemon import Daemon
 from tests.doubles.operations import lb, make_alert, make_status
@@ -20,14 +20,14 @@ def test_the_cursor_follows_its_row(daemon: Daemon) -> None:
         assert " 192.0.2.10 " in cursor_line(driver)
         line_before = cursor_line(driver)
         daemon.fake_ops.set_status(
-            replace(CROWD, loadbalancers=with_balancer_down("www.example.org"))
+            replace(BUSY_STATUS, loadbalancers=with_balancer_down("www.example.org"))
         )
-        await driver.until(lambda: row_list(driver).keys[0] == "www.example.org")
+        await driver.wait_until(lambda: row_list(driver).keys[0] == "www.example.org")
         await driver.settle()
         assert cursor_line(driver) == line_before
         assert row_list(driver).keys.index(row_list(driver).key) == 1
 
-    drive(daemon.path, interact)
+    run_console(daemon.path, interact)
 
 
 def test_unmoved_cursor_stays_on_the_worst_row(daemon: Daemon) -> None:
@@ -35,66 +35,68 @@ def test_unmoved_cursor_stays_on_the_worst_row(daemon: Daemon) -> None:
         await driver.press("2")
         assert "198.51.100.10" in cursor_line(driver)
         daemon.fake_ops.set_status(
-            replace(CROWD, loadbalancers=with_balancer_down("www.example.org"))
+            replace(BUSY_STATUS, loadbalancers=with_balancer_down("www.example.org"))
         )
-        await driver.until(lambda: row_list(driver).keys[0] == "www.example.org")
+        await driver.wait_until(lambda: row_list(driver).keys[0] == "www.example.org")
         await driver.settle()
         assert row_list(driver).keys.index(row_list(driver).key) == 1
-        daemon.fake_ops.set_status(CROWD)
-        await driver.until(lambda: row_list(driver).keys[0] == "shop.example.org")
+        daemon.fake_ops.set_status(BUSY_STATUS)
+        await driver.wait_until(lambda: row_list(driver).keys[0] == "shop.example.org")
         await driver.settle()
         assert "198.51.100.10" in cursor_line(driver)
 
-    drive(daemon.path, interact)
+    run_console(daemon.path, interact)
 
 
 def test_cursor_returns_to_worst_row_after_followed_alert_resolves(daemon: Daemon) -> None:
     """It does not move while the operator may be about to run a command on that row."""
     alert = make_alert("critical", "outage", "192.0.2.12")
-    daemon.fake_ops.set_status(replace(CROWD, attention=(alert,)))
+    daemon.fake_ops.set_status(replace(BUSY_STATUS, attention=(alert,)))
 
     async def interact(driver: ConsoleDriver) -> None:
-        await driver.until(lambda: driver.console.selection.key() == ("outage", "192.0.2.12"))
+        await driver.wait_until(lambda: driver.console.selection.key() == ("outage", "192.0.2.12"))
         await driver.press("enter")
         await driver.press("1", "2")
         assert "192.0.2.12" in cursor_line(driver)
-        daemon.fake_ops.set_status(replace(CROWD, revision=CROWD.revision + 1, attention=()))
-        await driver.until(lambda: not driver.console.model.status["attention"])
+        daemon.fake_ops.set_status(
+            replace(BUSY_STATUS, revision=BUSY_STATUS.revision + 1, attention=())
+        )
+        await driver.wait_until(lambda: not driver.console.model.status["attention"])
         assert "192.0.2.12" in cursor_line(driver)
         await driver.press("1", "2")
         assert "198.51.100.10" in cursor_line(driver)
 
-    drive(daemon.path, interact)
+    run_console(daemon.path, interact)
 
 
 def test_cursor_stays_on_same_line_when_its_row_is_removed(daemon: Daemon) -> None:
     async def interact(driver: ConsoleDriver) -> None:
         await driver.press("2", "G")
-        lbs = {n: v for n, v in CROWD.loadbalancers.items() if n != "www.example.org"}
-        daemon.fake_ops.set_status(replace(CROWD, loadbalancers=lbs))
-        await driver.until(lambda: len(row_list(driver).keys) == 17)
+        lbs = {n: v for n, v in BUSY_STATUS.loadbalancers.items() if n != "www.example.org"}
+        daemon.fake_ops.set_status(replace(BUSY_STATUS, loadbalancers=lbs))
+        await driver.wait_until(lambda: len(row_list(driver).keys) == 17)
         await driver.settle()
         assert " 203.0.113.12 " in cursor_line(driver)
-        daemon.fake_ops.set_status(replace(CROWD, loadbalancers={}))
-        await driver.until_shown("no endpoints")
+        daemon.fake_ops.set_status(replace(BUSY_STATUS, loadbalancers={}))
+        await driver.wait_text("no endpoints")
         assert row_list(driver).key is None
         await driver.press("down", "enter", "d", "w", "y")
 
-    drive(daemon.path, interact)
+    run_console(daemon.path, interact)
 
 
 def test_events_follow_while_the_cursor_is_on_the_first(daemon: Daemon) -> None:
     async def interact(driver: ConsoleDriver) -> None:
         await driver.press("5")
         daemon.emit_event_soon(entry("verdict", "something new", 0))
-        await driver.until(lambda: "something new" in cursor_line(driver))
+        await driver.wait_until(lambda: "something new" in cursor_line(driver))
         await driver.press("down")
         line_before = cursor_line(driver)
         daemon.emit_event_soon(entry("verdict", "newer still", 0))
-        await driver.until_shown("newer still")
+        await driver.wait_text("newer still")
         assert cursor_line(driver) == line_before
 
-    drive(daemon.path, interact)
+    run_console(daemon.path, interact)
 
 
 def test_long_lists_are_scrolled(daemon: Daemon) -> None:
@@ -104,7 +106,7 @@ def test_long_lists_are_scrolled(daemon: Daemon) -> None:
     daemon.fake_ops.set_status(large_status)
 
     async def interact(driver: ConsoleDriver) -> None:
-        await driver.until(lambda: len(row_list(driver).keys) == 1000)
+        await driver.wait_until(lambda: len(row_list(driver).keys) == 1000)
         await driver.press("2", "G")
         assert "10.0.199.13" in cursor_line(driver)
         await driver.press("pageup", "pagedown", "g")
@@ -119,7 +121,7 @@ def test_long_lists_are_scrolled(daemon: Daemon) -> None:
             await driver.settle()
             assert (driver.rows()[5] == line_before) is (kind is MouseScrollUp)
 
-    drive(daemon.path, interact)
+    run_console(daemon.path, interact)
 
 
 def test_mouse_clicks_select_tabs_and_rows(daemon: Daemon) -> None:
@@ -132,21 +134,21 @@ def test_mouse_clicks_select_tabs_and_rows(daemon: Daemon) -> None:
         await driver.settle()
         assert " 198.51.100.11 " in cursor_line(driver)
         await driver.pilot.click("#endpoints", offset=(5, 0))
-        await driver.until_shown("endpoint▾", "by name")
+        await driver.wait_text("endpoint▾", "by name")
         await driver.pilot.click("#endpoints", offset=(5, 3), times=2)
-        await driver.until_shown("esc closes", "2.0s ago")
+        await driver.wait_text("esc closes", "2.0s ago")
         await driver.press("escape")
         keys = driver.rows()[-1]
         await driver.pilot.click("#keys", offset=(keys.index("Force"), 0))
         await driver.settle()
-        await driver.until_shown("it is treated as down")
+        await driver.wait_text("it is treated as down")
         await driver.pilot.click("#kind", offset=(30, 0))
-        await driver.until_shown("it is published regardless of its health checks")
+        await driver.wait_text("it is published regardless of its health checks")
         await driver.pilot.click("#cancel")
         await driver.settle()
-        assert driver.forms == 0
+        assert driver.form_count == 0
 
-    drive(daemon.path, interact)
+    run_console(daemon.path, interact)
 
 
 def test_filter_fold_sort_and_zoom(daemon: Daemon) -> None:
@@ -187,7 +189,7 @@ def test_filter_fold_sort_and_zoom(daemon: Daemon) -> None:
             assert len(row_list(driver, driver.console.lists.active).keys) == count, filter_text
             await driver.press("escape")
 
-    drive(daemon.path, interact)
+    run_console(daemon.path, interact)
 
 
 def test_enter_on_alert_navigates_to_its_subject(daemon: Daemon) -> None:
@@ -202,19 +204,19 @@ def test_enter_on_alert_navigates_to_its_subject(daemon: Daemon) -> None:
         await driver.press("1", "down", "enter")
         assert (driver.console.lists.active, driver.console.selection.key()) == ("members", "ams-3")
         await driver.press("1", "down", "down", "enter")
-        await driver.until_shown("dnslbctl why api.example.org", "in DNS   192.0.2.10")
+        await driver.wait_text("dnslbctl why api.example.org", "in DNS   192.0.2.10")
 
-    drive(daemon.path, interact)
+    run_console(daemon.path, interact)
 
 
 def test_command_palette_opens_command_form(daemon: Daemon) -> None:
     async def interact(driver: ConsoleDriver) -> None:
         await driver.press("2", "g", "down", "ctrl+p")
-        await driver.until(lambda: isinstance(driver.console.focused, Input))
+        await driver.wait_until(lambda: isinstance(driver.console.focused, Input))
         await driver.write("force the")
-        await driver.until_shown("dnslbctl force-up|force-down ENDPOINT")
+        await driver.wait_text("dnslbctl force-up|force-down ENDPOINT")
         await driver.press("enter")
-        await driver.until(lambda: "regardless of its health checks" in driver.text)
+        await driver.wait_until(lambda: "regardless of its health checks" in driver.text)
         await driver.press("escape")
 
-    drive(daemon.path, interact)
+    run_console(daemon.path, interact)

@@ -24,7 +24,7 @@ class StaticMembership(LeaseModel):
     """No changes of members, and no comparison of logs: any voter may win at any time."""
 
     members_change = False
-    logs_compared = False
+    compares_logs = False
 
 
 class StaticMixedLeases(MixedLeases, StaticMembership):
@@ -45,7 +45,7 @@ class CountsFromResponse(StaticMembership):
         one.lease_state = replace(one.lease_state, rounds=tuple(shifted_rounds))
 
 
-class NoDrift(StaticMembership):
+class IgnoresClockDrift(StaticMembership):
     """Removes rule 1.3: a promise lasts for the lease duration plus the clock drift."""
 
     def promise(self, one: Member, lease_s: float, *, entries_only: bool) -> None:
@@ -63,7 +63,7 @@ class OwnLeaseForOthers(StaticMixedLeases):
         super().promise(one, one.lease_state.lease_s, entries_only=entries_only)
 
 
-class NoWait(StaticMembership):
+class IgnoresPromises(StaticMembership):
     """Removes rule 1.4: a new leader waits for its voters' promises."""
 
     def candidate_lease_state(self, one: Member, release: LeaseRelease | None) -> LeaseState:

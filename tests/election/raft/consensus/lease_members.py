@@ -39,7 +39,7 @@ class Member:
     voted_for: str | None = None
     votes: set[str] = field(default_factory=set)
     match: dict[str, int] = field(default_factory=dict)
-    commit: int = 0
+    commit_index: int = 0
     largest_lease_s: float = 0.0
     campaigned_at: float = 0.0
 

@@ -24,7 +24,7 @@ class LeaseModel:
 
     leases_s: tuple[float, ...] = (1.0,)
     members_change = True
-    logs_compared = True
+    compares_logs = True
 
     def __init__(self, seed: int, nodes: int = 3) -> None:
         self.rng = rng = random.Random(seed)
@@ -114,9 +114,12 @@ class LeaseModel:
         one.lease_state, release = one.lease_state.release(now_boot=one.clock(self.true_s))
         return release
 
-    def may_change(self, member: Member) -> bool:
+    def may_change_membership(self, member: Member) -> bool:
         config_index = max(i for i, (_, config) in enumerate(member.log) if config is not None)
-        return config_index <= member.commit and member.log[member.commit][0] == member.term
+        return (
+            config_index <= member.commit_index
+            and member.log[member.commit_index][0] == member.term
+        )
 
     def accepts_release(self, member: Member, message: Message) -> bool:
         """Return whether an earlier lease release may still be used."""
@@ -190,7 +193,7 @@ class LeaseModel:
         if member.lease_state.campaigning and len(member.votes & config) > len(config) // 2:
             member.lease_state = member.lease_state.become_leader()
             member.match = {member.id: len(member.log) + 1}
-            member.commit = 0
+            member.commit_index = 0
             member.log = (*member.log, (member.term, None))
             self.note(f"{member.id} leads {member.term} by {sorted(member.votes)}")
             self.append(member, heartbeat=True)
@@ -222,11 +225,11 @@ class LeaseModel:
         config = member.config()
         match_lengths = sorted((member.match.get(voter, 0) for voter in config), reverse=True)
         index = match_lengths[len(config) // 2] - 1
-        if index > member.commit and member.log[index][0] == member.term:
-            member.commit = index
+        if index > member.commit_index and member.log[index][0] == member.term:
+            member.commit_index = index
 
     def change(self, member: Member) -> None:
-        if not member.lease_state.leading or not self.may_change(member):
+        if not member.lease_state.leading or not self.may_change_membership(member):
             return
         toggled_id = self.rng.choice(sorted(self.members))
         config = member.config() ^ {toggled_id}
@@ -248,7 +251,7 @@ class LeaseModel:
     def crash(self, member: Member) -> None:
         self.note(f"{member.id} restarts")
         self.step_down(member, member.term)
-        member.commit = 0
+        member.commit_index = 0
         member.lease_state = self.startup_lease_state(member, self.rng.choice(self.leases_s))
 
     def deliver(self, message: Message) -> None:
@@ -285,7 +288,7 @@ class LeaseModel:
             len(member.log),
         )
         may_vote = member.voted_for in (None, message.source) and not member.lease_state.leading
-        if message.term == member.term and may_vote and (is_log_current or not self.logs_compared):
+        if message.term == member.term and may_vote and (is_log_current or not self.compares_logs):
             if member.lease_state.campaigning:
                 return
             member.voted_for = message.source

@@ -50,7 +50,7 @@ class ClusterState(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Rules:
+class LeaseRules:
     """The effect of each step on a lease book. An ablation overrides one of these methods."""
 
     start: Callable[[str, int], LeaseState] = lambda member_id, at: LeaseState.at_startup(
@@ -73,14 +73,14 @@ class Rules:
     )
     allows_release: bool = True
     allows_late_release: bool = False
-    closing: Callable[[LeaseState], LeaseState] | None = None
+    on_disconnect: Callable[[LeaseState], LeaseState] | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class SearchResult:
     states: int
     depth: int
-    exhausted: bool
+    is_exhausted: bool
     violation: tuple[str, ...] | None
 
 
@@ -105,7 +105,7 @@ def initial_state(crashes: int) -> ClusterState:
 
 
 def search(
-    rules: Rules, *, states_max: int, ticks: int = 3, terms: int = 3, crashes: int = 0
+    rules: LeaseRules, *, states_max: int, ticks: int = 3, terms: int = 3, crashes: int = 0
 ) -> SearchResult:
     """Search until the first violation, and return the steps that lead to it."""
     start_state = initial_state(crashes)
@@ -153,7 +153,7 @@ def _has_two_writers(state: ClusterState) -> bool:
 
 
 def _steps(
-    rules: Rules, state: ClusterState, ticks: int, terms: int
+    rules: LeaseRules, state: ClusterState, ticks: int, terms: int
 ) -> Iterator[tuple[str, ClusterState]]:
     if state.at < ticks:
         yield "tick", state._replace(at=state.at + 1)
@@ -169,7 +169,7 @@ def _with_node(state: ClusterState, i: int, node: Node, *messages: Message) -> C
 
 
 def _own_steps(
-    rules: Rules, state: ClusterState, i: int, node: Node, terms: int
+    rules: LeaseRules, state: ClusterState, i: int, node: Node, terms: int
 ) -> Iterator[tuple[str, ClusterState]]:
     own_id, now, lease_state = VOTERS[i], state.at, node.lease_state
     if node.term < terms and not lease_state.leading:
@@ -197,15 +197,15 @@ def _own_steps(
         restarted_node = node._replace(votes=frozenset(), lease_state=rules.start(own_id, now))
         next_state = _with_node(state, i, restarted_node)
         yield f"{own_id} restarts", next_state._replace(crashes_left=state.crashes_left - 1)
-    if rules.closing is not None and lease_state.promised_until > now:
+    if rules.on_disconnect is not None and lease_state.promised_until > now:
         yield (
             f"{own_id} sees a closed stream",
-            _with_node(state, i, node._replace(lease_state=rules.closing(lease_state))),
+            _with_node(state, i, node._replace(lease_state=rules.on_disconnect(lease_state))),
         )
 
 
 def _candidacy(
-    rules: Rules, state: ClusterState, i: int, node: Node, release: LeaseRelease | None
+    rules: LeaseRules, state: ClusterState, i: int, node: Node, release: LeaseRelease | None
 ) -> tuple[str, ClusterState]:
     own_id, term = VOTERS[i], node.term + 1
     lease_state = rules.campaign(node.lease_state, term, state.at, release)
@@ -216,7 +216,7 @@ def _candidacy(
 
 
 def _delivery(
-    rules: Rules, state: ClusterState, message: Message, terms: int
+    rules: LeaseRules, state: ClusterState, message: Message, terms: int
 ) -> Iterator[tuple[str, ClusterState]]:
     now = state.at
     for i, node in enumerate(state.nodes):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.election.raft.consensus.context import RaftSettings
-from dnslb.election.raft.consensus.lease import LAN, promise_s
+from dnslb.election.raft.consensus.lease import LAN_TIMINGS, promise_s
 from dnslb.election.raft.consensus.log import (
     COMMAND_BYTES_MAX,
     RaftEntry,
@@ -24,7 +24,7 @@ from dnslb.election.raft.consensus.proposals import PENDING_MAX
 from dnslb.errors import CommandRefused, StoreError
 from tests.election.raft.member_harness import MemberHarness, configuration, fill_log, member
 
-PROMISE_S = promise_s(LAN.lease_s)
+PROMISE_S = promise_s(LAN_TIMINGS.lease_s)
 
 
 def elected_leader(*, left_s: float = 0.0) -> MemberHarness:
@@ -49,7 +49,7 @@ def test_lease_starts_at_the_send_time_of_the_round_a_majority_acknowledged() ->
     harness.acknowledge("b")
     span = harness.member.lease()
     assert span is not None
-    assert span.ends_at == pytest.approx(sent_at + LAN.lease_s)
+    assert span.ends_at == pytest.approx(sent_at + LAN_TIMINGS.lease_s)
     assert span.contains(harness.now.boot)
 
 
@@ -274,13 +274,13 @@ def test_leader_disconnect_triggers_an_early_election_but_keeps_promises() -> No
     harness.connect("b", "c")
     harness.call("b", 1, 2, 0)
     harness.record_effects(harness.member.disconnected("b", harness.now))
-    harness.wait(LAN.heartbeat_s)
+    harness.wait(LAN_TIMINGS.heartbeat_s)
     assert harness.sent_of_type(PreVote, "c")[-1] == PreVote(2, 2, 0)
     harness.receive("c", PreVote(2, 9, 1))
     assert harness.sent_of_type(PreVoteReply, "c")[-1].granted
     harness.receive("c", RequestVote(2, 9, 1))
     assert harness.sent_of_type(RequestVoteReply)[-1].left_s == pytest.approx(
-        PROMISE_S - LAN.heartbeat_s
+        PROMISE_S - LAN_TIMINGS.heartbeat_s
     )
 
 
@@ -326,9 +326,9 @@ def test_member_reports_the_leader_and_the_last_contact_time() -> None:
     harness.call("b", 1, 2, 0)
     assert (harness.member.leader, harness.member.elections.last_contact_at) == ("b", harness.mono)
     leader = elected_leader()
-    assert leader.member.replication.heard_at("b") is None
+    assert leader.member.replication.replied_at("b") is None
     leader.acknowledge("b")
-    assert (leader.member.replication.heard_at("b"), leader.member.match_of("b")) == (
+    assert (leader.member.replication.replied_at("b"), leader.member.match_of("b")) == (
         leader.mono,
         3,
     )
@@ -343,7 +343,7 @@ def test_opaque_command_is_logged_but_not_applied_to_the_state_machine() -> None
         ticket,
         None,
     )
-    assert harness.machine.lines == []
+    assert harness.state_machine.lines == []
     assert harness.member.log.entries[-1].command[1:] == b"anything"
 
 
@@ -364,7 +364,7 @@ def test_batched_proposals_share_one_write_and_have_separate_outcomes() -> None:
     harness.acknowledge("b")
     outcomes = [(result.ticket, result.outcome) for result in harness.proposal_results[-3:]]
     assert outcomes == [(ticket, "applied") for ticket in tickets]
-    assert harness.machine.lines == [b"0", b"1", b"2"]
+    assert harness.state_machine.lines == [b"0", b"1", b"2"]
 
 
 def test_batched_proposals_are_refused_all_or_nothing() -> None:
@@ -382,9 +382,13 @@ def test_batched_proposals_are_refused_all_or_nothing() -> None:
 
 def test_deadlines_are_heartbeats_for_a_leader_and_elections_for_others() -> None:
     harness = elected_leader()
-    assert harness.member.deadline() == pytest.approx(harness.mono + LAN.heartbeat_s)
+    assert harness.member.deadline() == pytest.approx(harness.mono + LAN_TIMINGS.heartbeat_s)
     follower = MemberHarness("abc")
-    assert LAN.election_s_min <= follower.member.deadline() - follower.mono <= LAN.election_s_max
+    assert (
+        LAN_TIMINGS.election_s_min
+        <= follower.member.deadline() - follower.mono
+        <= LAN_TIMINGS.election_s_max
+    )
     nonvoter = MemberHarness("bc", nonvoters="a")
     assert nonvoter.member.deadline() == float("inf")
 
@@ -396,7 +400,7 @@ def test_removing_the_other_of_two_leaves_a_leader_that_decides_alone() -> None:
     harness.record_effects(harness.member.propose_configuration(configuration("a"), harness.now)[1])
     assert harness.member.commit == harness.member.log.last
     harness.propose(b"alone")
-    assert harness.machine.lines == [b"alone"]
+    assert harness.state_machine.lines == [b"alone"]
 
 
 def test_nonvoter_is_replicated_to_but_does_not_count_toward_commit() -> None:
@@ -415,10 +419,10 @@ def test_nonvoter_forgets_a_leader_that_stops_sending_heartbeats() -> None:
     harness.connect("b")
     harness.call("b", 1, 2, 0)
     assert harness.member.leader == "b"
-    assert harness.member.deadline() - harness.mono <= LAN.election_s_max
+    assert harness.member.deadline() - harness.mono <= LAN_TIMINGS.election_s_max
     harness.wait(0.1)
     assert harness.member.leader == "b"
-    harness.wait(LAN.election_s_max)
+    harness.wait(LAN_TIMINGS.election_s_max)
     assert harness.role() == "follower"
     known_leader: str | None = harness.member.leader
     assert known_leader is None
@@ -432,19 +436,19 @@ def test_nonvoter_forgets_a_leader_that_stops_sending_heartbeats() -> None:
 
 def test_downgraded_member_stops_at_an_unsupported_command_version() -> None:
     """It may not go on without a decision that all others have."""
-    harness = MemberHarness(settings=RaftSettings(LAN, command_version=2))
+    harness = MemberHarness(settings=RaftSettings(LAN_TIMINGS, command_version=2))
     harness.connect("b")
     supported_entry = RaftEntry(regular_command(b"known", 2), 3, 1)
     unsupported_entry = RaftEntry(regular_command(b"newer", 3), 4, 1)
     harness.call("b", 1, 2, 0, supported_entry, unsupported_entry, commit=3)
     with pytest.raises(StoreError, match="version 3; this dnslb supports only up to 2"):
         harness.call("b", 1, 4, 1, commit=4)
-    assert harness.machine.lines == [b"known"]
+    assert harness.state_machine.lines == [b"known"]
     with pytest.raises(StoreError, match="This member has stopped"):
         harness.wait(1)
     # The newer release goes on where it stopped.
-    harness.settings = RaftSettings(LAN, command_version=3)
+    harness.settings = RaftSettings(LAN_TIMINGS, command_version=3)
     harness.restart()
     harness.connect("b")
     harness.call("b", 1, 4, 1, commit=4)
-    assert harness.machine.lines == [b"known", b"newer"]
+    assert harness.state_machine.lines == [b"known", b"newer"]

@@ -8,12 +8,12 @@ import pytest
 
 from dnslb.election.raft.consensus.lease import (
     CLOCK_DRIFT_MAX,
-    LAN,
+    LAN_TIMINGS,
     LEASE_S_MAX,
-    PROFILES,
     PROMISE_S_MAX,
     ROUNDS_MAX,
-    WAN,
+    TIMING_PROFILES,
+    WAN_TIMINGS,
     LeaseRelease,
     LeaseState,
     RaftTimings,
@@ -46,7 +46,7 @@ def acknowledged_by(state: LeaseState, *voters: str, round_number: int | None = 
     return state
 
 
-def ends_at(state: LeaseState) -> float:
+def lease_end(state: LeaseState) -> float:
     span = state.lease_interval(VOTERS)
     assert span is not None
     return span.ends_at
@@ -61,18 +61,18 @@ def test_a_jump_of_the_wall_clock_ends_the_lease_until_a_later_round() -> None:
     cleared_state = state.forget_rounds()
     assert cleared_state.lease_interval(VOTERS) is None
     assert acknowledged_by(cleared_state, "c").lease_interval(VOTERS) is None
-    assert ends_at(acknowledged_by(cleared_state.begin_heartbeat_round(now_boot=6.0), "b")) == 7.0
+    assert lease_end(acknowledged_by(cleared_state.begin_heartbeat_round(now_boot=6.0), "b")) == 7.0
 
 
 def test_lease_runs_from_send_time_and_needs_a_majority() -> None:
     """Rule 1.2 of `safety.md`."""
     state = leader().begin_heartbeat_round(now_boot=5.0)
     assert state.lease_interval(VOTERS) is None
-    assert ends_at(acknowledged_by(state, "b")) == 5.0 + LEASE_S
+    assert lease_end(acknowledged_by(state, "b")) == 5.0 + LEASE_S
     later_state = acknowledged_by(state, "b").begin_heartbeat_round(now_boot=5.4)
-    assert ends_at(later_state) == 6.0
-    assert ends_at(acknowledged_by(later_state, "c")) == 6.4
-    assert ends_at(acknowledged_by(later_state, "c", round_number=1)) == 6.0
+    assert lease_end(later_state) == 6.0
+    assert lease_end(acknowledged_by(later_state, "c")) == 6.4
+    assert lease_end(acknowledged_by(later_state, "c", round_number=1)) == 6.0
 
 
 def test_lease_needs_three_of_five_voters() -> None:
@@ -185,7 +185,7 @@ def test_promise_with_an_invalid_duration_is_rejected(lease_s: float) -> None:
 # ------------------------------------------------------------------------------------------ 1.4
 
 
-def begins_at(state: LeaseState, *, at: float) -> float:
+def lease_start(state: LeaseState, *, at: float) -> float:
     span = acknowledged_by(
         state.become_leader().begin_heartbeat_round(now_boot=at), "b"
     ).lease_interval(VOTERS)
@@ -204,7 +204,7 @@ def test_new_leader_waits_for_the_longest_promise_among_its_votes() -> None:
     """Rule 1.4 of `safety.md`."""
     state = new_state().become_candidate(1, at=0.0)
     state = state.record_vote(1, left_s=0.9, now_boot=0.1).record_vote(1, left_s=0.2, now_boot=0.2)
-    assert begins_at(state, at=0.2) == 1.0
+    assert lease_start(state, at=0.2) == 1.0
 
 
 def test_new_leader_also_waits_for_its_own_promise() -> None:
@@ -214,13 +214,13 @@ def test_new_leader_also_waits_for_its_own_promise() -> None:
         .become_candidate(1, at=0.0)
         .record_vote(1, left_s=0.1, now_boot=0.0)
     )
-    assert begins_at(state, at=0.0) == 3.0
+    assert lease_start(state, at=0.0) == 3.0
 
 
 def test_wait_starts_when_the_vote_is_received() -> None:
     """Rule 1.4 of `safety.md`."""
     state = new_state().become_candidate(1, at=0.0).record_vote(1, left_s=0.9, now_boot=0.5)
-    assert begins_at(state, at=0.5) == 1.4
+    assert lease_start(state, at=0.5) == 1.4
 
 
 def test_a_vote_of_another_term_or_after_the_election_changes_nothing() -> None:
@@ -245,7 +245,7 @@ def test_a_new_candidacy_forgets_the_waits_of_the_one_before() -> None:
         .record_vote(1, left_s=5.0, now_boot=0.0)
         .become_candidate(2, at=1.0)
     )
-    assert begins_at(state, at=1.0) == -math.inf
+    assert lease_start(state, at=1.0) == -math.inf
 
 
 # ------------------------------------------------------------------------------------------ 1.5
@@ -291,12 +291,12 @@ def test_a_release_serves_only_the_candidacy_of_the_next_term() -> None:
     late_candidate = new_state(promised_until=9.0).become_candidate(
         3, at=4.0, release=LeaseRelease(1, 0.0)
     )
-    assert begins_at(late_candidate.record_vote(3, left_s=0.0, now_boot=4.0), at=4.0) == 9.0
+    assert lease_start(late_candidate.record_vote(3, left_s=0.0, now_boot=4.0), at=4.0) == 9.0
     successor = new_state(promised_until=9.0).become_candidate(
         2, at=4.0, release=LeaseRelease(1, 0.0)
     )
     second_candidacy = successor.become_candidate(3, at=5.0)
-    assert begins_at(second_candidacy.record_vote(3, left_s=0.0, now_boot=5.0), at=5.0) == 9.0
+    assert lease_start(second_candidacy.record_vote(3, left_s=0.0, now_boot=5.0), at=5.0) == 9.0
 
 
 # --------------------------------------------------------------------------- misuse and limits
@@ -326,9 +326,9 @@ def test_round_history_is_bounded_and_dropped_rounds_grant_no_lease() -> None:
 
 
 def test_lan_and_wan_profiles_have_the_documented_timings() -> None:
-    assert PROFILES == {"lan": LAN, "wan": WAN}
-    assert RaftTimings(0.4, 0.8, 0.1, 0.4) == LAN
-    assert RaftTimings(1.0, 2.0, 0.25, 1.0) == WAN
+    assert TIMING_PROFILES == {"lan": LAN_TIMINGS, "wan": WAN_TIMINGS}
+    assert RaftTimings(0.4, 0.8, 0.1, 0.4) == LAN_TIMINGS
+    assert RaftTimings(1.0, 2.0, 0.25, 1.0) == WAN_TIMINGS
 
 
 @pytest.mark.parametrize(

@@ -23,9 +23,9 @@ MODELS = (
 # thousands, in which its absence shows.
 FAILING_RUNS: dict[type[LeaseModel], tuple[int, int]] = {
     ablations.CountsFromResponse: (5, 2923),
-    ablations.NoDrift: (5, 2760),
+    ablations.IgnoresClockDrift: (5, 2760),
     ablations.OwnLeaseForOthers: (3, 11170),
-    ablations.NoWait: (5, 158),
+    ablations.IgnoresPromises: (5, 158),
     ablations.WaitsForItselfOnly: (5, 982),
     ablations.KeepsLeaseAfterRelease: (3, 7982),
     ablations.KeepsLeaseWithoutOwnPromise: (3, 101),

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from dnslb.election.raft.consensus.lease import LeaseRelease, LeaseState
-from tests.election.raft.consensus.lease_search import LEASE_S, VOTERS, Message, Rules, search
+from tests.election.raft.consensus.lease_search import LEASE_S, VOTERS, LeaseRules, Message, search
 
 
 def counts_from_the_response(lease_state: LeaseState, message: Message, now: int) -> LeaseState:
@@ -51,16 +51,18 @@ def clears_its_promise(lease_state: LeaseState) -> LeaseState:
 
 
 ABLATIONS = {
-    "1.2 counts from the answer": Rules(acknowledge=counts_from_the_response),
-    "1.3 promises nothing": Rules(promise=lambda book, at: book, allows_release=False),
-    "1.3 a start owes nothing": Rules(start=owes_nothing_at_start, allows_release=False),
-    "1.4 waits for nobody else": Rules(vote=lambda book, note, at: book),
-    "1.4 waits for the others only": Rules(campaign=waits_for_others_only),
-    "1.4 waits for the last vote": Rules(vote=waits_for_the_last_vote),
-    "1.5 writes on after a release": Rules(
+    "1.2 counts from the answer": LeaseRules(acknowledge=counts_from_the_response),
+    "1.3 promises nothing": LeaseRules(promise=lambda book, at: book, allows_release=False),
+    "1.3 a start owes nothing": LeaseRules(start=owes_nothing_at_start, allows_release=False),
+    "1.4 waits for nobody else": LeaseRules(vote=lambda book, note, at: book),
+    "1.4 waits for the others only": LeaseRules(campaign=waits_for_others_only),
+    "1.4 waits for the last vote": LeaseRules(vote=waits_for_the_last_vote),
+    "1.5 writes on after a release": LeaseRules(
         release=lambda book, at: (book, book.release(now_boot=at)[1])
     ),
-    "1.6 a closed stream clears": Rules(closing=clears_its_promise, allows_release=False),
+    "1.6 a closed stream clears": LeaseRules(
+        on_disconnect=clears_its_promise, allows_release=False
+    ),
 }
 
 
@@ -72,7 +74,7 @@ def test_omitting_any_lease_rule_allows_two_writers(rule: str) -> None:
 
 @pytest.mark.parametrize(("releases", "crashes"), [(True, 0), (False, 1)])
 def test_no_short_history_has_two_writers(releases: bool, crashes: int) -> None:
-    result = search(Rules(allows_release=releases), states_max=10_000, crashes=crashes)
+    result = search(LeaseRules(allows_release=releases), states_max=10_000, crashes=crashes)
     assert result.violation is None
     assert result.states == 10_000
 
@@ -81,7 +83,9 @@ def test_no_short_history_has_two_writers(releases: bool, crashes: int) -> None:
 @pytest.mark.parametrize("releases", [True, False])
 @pytest.mark.parametrize("crashes", [0, 1])
 def test_no_longer_history_has_two_writers(releases: bool, crashes: int) -> None:
-    result = search(Rules(allows_release=releases), states_max=300_000, ticks=4, crashes=crashes)
+    result = search(
+        LeaseRules(allows_release=releases), states_max=300_000, ticks=4, crashes=crashes
+    )
     assert result.violation is None
 
 
@@ -90,6 +94,6 @@ def test_no_longer_history_has_two_writers(releases: bool, crashes: int) -> None
 def test_exhaustive_search_of_two_terms_and_two_ticks_never_finds_two_writers(
     releases: bool,
 ) -> None:
-    result = search(Rules(allows_release=releases), states_max=200_000, ticks=2, terms=2)
-    assert result.exhausted
+    result = search(LeaseRules(allows_release=releases), states_max=200_000, ticks=2, terms=2)
+    assert result.is_exhausted
     assert result.violation is None

@@ -42,7 +42,7 @@ from dnslb.election.raft.network.handshake import (
     HandshakeRefusal,
     Hello,
     LocalIdentity,
-    frame,
+    encode_frame,
     greeting_frame,
     greeting_from_bytes,
     is_removed,
@@ -58,7 +58,7 @@ from tests.election.raft.member_harness import configuration, entry
 def test_frames_are_reassembled_from_arbitrary_chunks(
     frames: list[bytes], data: st.DataObject
 ) -> None:
-    stream = b"".join(map(frame, frames))
+    stream = b"".join(map(encode_frame, frames))
     reader = FrameReader(60)
     read_frames = []
     while stream:

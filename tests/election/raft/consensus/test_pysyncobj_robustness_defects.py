@@ -14,7 +14,7 @@ import pytest
 
 from dnslb.election.raft.consensus import replication
 from dnslb.election.raft.consensus.context import RaftSettings
-from dnslb.election.raft.consensus.lease import LAN
+from dnslb.election.raft.consensus.lease import LAN_TIMINGS
 from dnslb.election.raft.consensus.log import (
     COMMAND_BYTES_MAX,
     ConfigurationChange,
@@ -82,10 +82,10 @@ def test_an_old_snapshot_overwrites_nothing() -> None:
     harness = MemberHarness("abc")
     fill_log(harness, 9)
     harness.call("b", 1, 9, 1, commit=9)
-    lines = list(harness.machine.lines)
+    lines = list(harness.state_machine.lines)
     [chunk] = snapshot_chunks(b"old", 5, 1)
     harness.receive("b", chunk)
-    assert harness.machine.lines == lines
+    assert harness.state_machine.lines == lines
     assert harness.member.log.last == 9
     assert harness.sent_of_type(AppendEntriesReply)[-1].next_index == 6
 
@@ -106,14 +106,14 @@ def test_chunked_snapshot_is_installed_atomically() -> None:
     harness.receive("b", second_chunk)
     harness.receive("b", msgspec.structs.replace(third_chunk, data=b"XXXX"))
     assert harness.sent_of_type(AppendEntriesReply)[-1].offset == 0
-    assert harness.machine.lines == []
+    assert harness.state_machine.lines == []
     for chunk in (first_chunk, second_chunk, third_chunk):
         harness.receive("b", chunk)
-    assert harness.machine.lines == [b"one", b"two", b"three"]
+    assert harness.state_machine.lines == [b"one", b"two", b"three"]
     assert harness.sent_of_type(AppendEntriesReply)[-1].next_index == 41
     assert (harness.member.applied_index, harness.member.commit) == (40, 40)
     harness.restart()
-    assert harness.machine.lines == [b"one", b"two", b"three"]
+    assert harness.state_machine.lines == [b"one", b"two", b"three"]
 
 
 def test_pieces_of_two_snapshots_do_not_mix() -> None:
@@ -160,7 +160,9 @@ def test_entries_after_an_installed_snapshot_are_kept() -> None:
 
 def test_a_member_far_behind_is_not_flooded() -> None:
     """Defect 12 of pysyncobj."""
-    harness = MemberHarness("abc", settings=RaftSettings(LAN, compact_every=10, keep_entries=2))
+    harness = MemberHarness(
+        "abc", settings=RaftSettings(LAN_TIMINGS, compact_every=10, keep_entries=2)
+    )
     harness.become_leader("b")
     for i in range(30):
         harness.propose(b"%d" % i)
@@ -184,7 +186,9 @@ def test_a_member_far_behind_is_not_flooded() -> None:
 
 def test_readded_member_is_probed_before_it_is_sent_a_snapshot() -> None:
     """Defect 12 of pysyncobj."""
-    harness = MemberHarness("abc", settings=RaftSettings(LAN, compact_every=10, keep_entries=2))
+    harness = MemberHarness(
+        "abc", settings=RaftSettings(LAN_TIMINGS, compact_every=10, keep_entries=2)
+    )
     harness.become_leader("b", "c")
     harness.acknowledge("b")
     harness.acknowledge("c")
@@ -317,14 +321,14 @@ def test_command_that_raises_returns_its_error_and_later_commands_apply() -> Non
     """Defect 15 of pysyncobj."""
     harness = MemberHarness("a")
     harness.wait(1)
-    harness.machine.failing_command = b"poison"
+    harness.state_machine.failing_command = b"poison"
     bad_ticket, good_ticket = harness.propose(b"poison"), harness.propose(b"fine")
     assert [(result.ticket, result.outcome) for result in harness.proposal_results] == [
         (bad_ticket, "applied"),
         (good_ticket, "applied"),
     ]
     assert isinstance(harness.proposal_results[0].result, ValueError)
-    assert harness.machine.lines == [b"fine"]
+    assert harness.state_machine.lines == [b"fine"]
 
 
 def test_a_command_of_an_unknown_version_stops_the_member() -> None:
@@ -350,7 +354,7 @@ def test_error_while_saving_a_snapshot_is_raised_not_swallowed(
     def failing_save() -> bytes:
         raise RuntimeError("cannot be saved")
 
-    monkeypatch.setattr(harness.machine, "save", failing_save)
+    monkeypatch.setattr(harness.state_machine, "save", failing_save)
     with pytest.raises(RuntimeError, match="cannot be saved"):
         harness.member.snapshot(harness.now)
 
@@ -364,7 +368,9 @@ def test_pickle_is_never_called(monkeypatch: pytest.MonkeyPatch) -> None:
 
     for name in ("load", "loads", "dump", "dumps"):
         monkeypatch.setattr(upstream, name, refuse)
-    harness = MemberHarness("abc", settings=RaftSettings(LAN, compact_every=5, keep_entries=2))
+    harness = MemberHarness(
+        "abc", settings=RaftSettings(LAN_TIMINGS, compact_every=5, keep_entries=2)
+    )
     harness.become_leader("b")
     for i in range(20):
         harness.propose(b"%d" % i)

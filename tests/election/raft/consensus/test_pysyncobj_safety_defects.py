@@ -11,7 +11,7 @@ from collections.abc import Callable
 import pytest
 
 from dnslb.election.raft.consensus.context import RaftSettings
-from dnslb.election.raft.consensus.lease import LAN, WAN, promise_s
+from dnslb.election.raft.consensus.lease import LAN_TIMINGS, WAN_TIMINGS, promise_s
 from dnslb.election.raft.consensus.log import ConfigurationChange, RaftEntry, configuration_command
 from dnslb.election.raft.consensus.messages import (
     InstallSnapshot,
@@ -116,7 +116,9 @@ def test_leader_steps_down_on_a_reply_from_a_newer_term() -> None:
 
 def test_snapshot_and_log_compaction_are_written_in_one_batch() -> None:
     """Defect 4 of pysyncobj."""
-    harness = MemberHarness("a", settings=RaftSettings(LAN, compact_every=10**6, keep_entries=2))
+    harness = MemberHarness(
+        "a", settings=RaftSettings(LAN_TIMINGS, compact_every=10**6, keep_entries=2)
+    )
     harness.wait(1)
     for i in range(9):
         harness.propose(b"%d" % i)
@@ -125,7 +127,7 @@ def test_snapshot_and_log_compaction_are_written_in_one_batch() -> None:
     assert batch.snapshot is not None
     assert batch.first == batch.snapshot.index - 2
     harness.restart()
-    assert harness.machine.lines == [b"%d" % i for i in range(9)]
+    assert harness.state_machine.lines == [b"%d" % i for i in range(9)]
     assert harness.member.applied_index == batch.snapshot.index
 
 
@@ -187,13 +189,13 @@ def test_longest_acknowledged_lease_duration_survives_a_crash() -> None:
 
 def test_leader_remembers_its_lease_duration_after_restarting_with_a_shorter_one() -> None:
     """Defect 5 of pysyncobj."""
-    harness = MemberHarness("abc", settings=RaftSettings(WAN))
+    harness = MemberHarness("abc", settings=RaftSettings(WAN_TIMINGS))
     harness.become_leader("b")
-    harness.settings = RaftSettings(LAN)
+    harness.settings = RaftSettings(LAN_TIMINGS)
     harness.restart()
     harness.receive("c", RequestVote(9, 99, 9))
     assert harness.sent_of_type(RequestVoteReply, "c")[-1].left_s == pytest.approx(
-        promise_s(WAN.lease_s)
+        promise_s(WAN_TIMINGS.lease_s)
     )
 
 
@@ -210,7 +212,7 @@ def test_entries_not_matched_against_the_leader_are_not_committed() -> None:
     chunk = InstallSnapshot(3, 2, 0.4, 2, 50, 2, configuration("abcde"), 2, 99, 0, 0, b"begin")
     harness.receive("c", chunk)
     assert harness.member.commit == 2
-    assert harness.machine.lines == []
+    assert harness.state_machine.lines == []
 
 
 # ------------------------------------------------------------------------------------------- 7
@@ -358,5 +360,5 @@ def test_leader_without_replies_from_a_majority_steps_down_soon() -> None:
     harness = MemberHarness("abc")
     harness.become_leader("b")
     harness.acknowledge("b")
-    harness.wait(LAN.election_s_max + 0.05)
+    harness.wait(LAN_TIMINGS.election_s_max + 0.05)
     assert harness.member.role == "follower"

@@ -14,7 +14,7 @@ import trio
 import trio.testing
 
 from dnslb.election.raft.consensus.core import RaftMember
-from dnslb.election.raft.consensus.lease import WAN
+from dnslb.election.raft.consensus.lease import WAN_TIMINGS
 from dnslb.election.raft.consensus.log import RaftServer
 from tests.election.raft.daemons import RaftCluster, RaftDaemon, raft_cluster
 
@@ -38,7 +38,7 @@ async def lose_disk(cluster: RaftCluster, name: str) -> None:
     cluster.daemons[name].leases.clear()
 
 
-def writers(cluster: RaftCluster) -> set[str]:
+def lease_holders(cluster: RaftCluster) -> set[str]:
     return {daemon.name for daemon in cluster.daemons.values() if any(daemon.leases)}
 
 
@@ -50,7 +50,7 @@ async def test_bootstrap_waits_until_all_members_are_reachable(
         for name in order[:2]:
             await cluster.open(name)
             await trio.sleep(10)
-            assert not writers(cluster)
+            assert not lease_holders(cluster)
         first_name, last_name = order[0], order[2]
         alert_text = cluster.daemons[first_name].alerts[WAITING_ALERT, first_name]
         assert alert_text.startswith(f"bootstrap is waiting for {last_name},")
@@ -87,7 +87,7 @@ async def test_the_first_lease_begins_after_any_of_an_older_cluster(
             await trio.sleep(0.01)
         completed_at = trio.current_time()
         await cluster.wait_lease()
-        assert trio.current_time() > completed_at + WAN.lease_s
+        assert trio.current_time() > completed_at + WAN_TIMINGS.lease_s
 
 
 async def test_member_that_lost_its_disk_waits_to_be_added(
@@ -113,7 +113,7 @@ async def test_member_that_lost_its_disk_waits_to_be_added(
         await harness.kill(harness.daemons[follower_name])
         leader.leases.clear()
         await trio.sleep(30)
-        assert not writers(harness) - {follower_name}
+        assert not lease_holders(harness) - {follower_name}
         await harness.open(follower_name)
         leader = await harness.wait_lease()
         await leader.raft("remove_server", "a", "0")
@@ -156,7 +156,7 @@ async def test_host_that_fails_during_bootstrap_can_be_left_out(
             await a.member.node.wait_event()
         cluster.isolate(cluster.daemons["c"])
         await trio.sleep(10)
-        assert not writers(cluster)
+        assert not lease_holders(cluster)
         assert a.alerts[WAITING_ALERT, "a"].startswith(
             "bootstrap is waiting for c to catch up with the leader"
         )

@@ -115,7 +115,7 @@ async def test_node_that_does_not_catch_up_is_removed_again(
         monkeypatch.setattr(a.member.node.member, "match_of", lambda peer: 0)
         started_at = trio.current_time()
         sentence = await refusal_message(a, "add_voter", "c", "c:1", "0")
-        assert trio.current_time() - started_at >= admin.CATCH_UP_S
+        assert trio.current_time() - started_at >= admin.CATCH_UP_TIMEOUT_S
         assert "c did not catch up with the leader's log within 20 s." in sentence
         assert sentence.endswith("The membership is unchanged.")
         assert suffrages(a) == {"a": "voter", "b": "voter"}

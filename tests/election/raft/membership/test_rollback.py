@@ -36,7 +36,7 @@ async def test_node_catching_up_to_become_a_voter_is_shown_as_staging(
         nursery.start_soon(refusal_message, a, "add_voter", "c", "c:1", "0")
         await trio.sleep(2)
         assert suffrages(a)["c"] == "staging"
-        await trio.sleep(admin.CATCH_UP_S)
+        await trio.sleep(admin.CATCH_UP_TIMEOUT_S)
         assert "c" not in suffrages(a)
 
 
@@ -89,7 +89,7 @@ async def test_unconfirmed_rollback_is_not_reported_as_done(
             return await change(new_config)
 
         monkeypatch.setattr(a.member._membership, "_change", fail_rollback)
-        with trio.fail_after(admin.CATCH_UP_S + 6):
+        with trio.fail_after(admin.CATCH_UP_TIMEOUT_S + 6):
             sentence = await refusal_message(a, "add_voter", "c", "c:1", "0")
         assert sentence == (
             "c did not catch up with the leader's log within 20 s. dnslb tried to undo the "

@@ -9,7 +9,11 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.election.raft.network.handshake import ADMISSION_S, PROOF_S, RENEWAL_S
+from dnslb.election.raft.network.handshake import (
+    ADMISSION_TIMEOUT_S,
+    CHALLENGE_TIMEOUT_S,
+    RUN_ID_RENEWAL_S,
+)
 from dnslb.errors import CommandRefused
 from tests.election.raft.daemons import RaftCluster, RaftDaemon, raft_cluster
 
@@ -25,7 +29,7 @@ def clone_member(cluster: RaftCluster) -> RaftDaemon:
     return clone
 
 
-def takes_part(daemon: RaftDaemon) -> bool:
+def is_participating(daemon: RaftDaemon) -> bool:
     return daemon.member_ is not None and daemon.member.view().leader is not None
 
 
@@ -40,8 +44,8 @@ async def test_directory_clone_from_before_the_last_start_is_rejected(
         await trio.sleep(2)
         await cluster.open("copy")
         await trio.sleep(3)
-        assert takes_part(b)
-        assert not takes_part(clone)
+        assert is_participating(b)
+        assert not is_participating(clone)
         assert a.alerts[CLONE_ALERT_KEY].startswith("rejected a clone of b running at copy:1")
         assert clone.severities[CLONE_ALERT_KEY] == "critical"
         assert {kind for kind, _ in clone.alerts} == {"raft-copy"}
@@ -63,15 +67,15 @@ async def test_clone_of_a_running_member_is_rejected(autojump_clock: Clock, tmp_
         clone = clone_member(cluster)
         await cluster.open("copy")
         await trio.sleep(5)
-        assert not takes_part(clone)
-        assert takes_part(cluster.daemons["b"])
+        assert not is_participating(clone)
+        assert is_participating(cluster.daemons["b"])
         assert a.member.node.transport.peers == {"b", "c"}
         # Nor once the member has ended.
         await cluster.kill(cluster.daemons["b"])
         await cluster.kill(clone)
         await cluster.open("copy")
         await trio.sleep(5)
-        assert not takes_part(clone)
+        assert not is_participating(clone)
         with pytest.raises(CommandRefused, match="the process at copy:1 is a clone of b"):
             await a.raft("add_voter", "b", "copy:1", "0")
 
@@ -105,7 +109,7 @@ async def test_exactly_one_of_two_clones_started_together_is_admitted(
             await trio.sleep(delay_s)
             nursery.start_soon(cluster.open, "copy")
         await trio.sleep(10)
-        assert takes_part(cluster.daemons["b"]) != takes_part(clone)
+        assert is_participating(cluster.daemons["b"]) != is_participating(clone)
         assert CLONE_ALERT_KEY in a.alerts
 
 
@@ -117,7 +121,7 @@ async def test_moved_directory_is_accepted_as_the_same_member(
         clone = clone_member(cluster)
         await cluster.open("copy")
         await trio.sleep(2)
-        assert takes_part(clone)
+        assert is_participating(clone)
         assert CLONE_ALERT_KEY not in a.alerts
         await a.raft("add_voter", "b", "copy:1", "0")
 
@@ -129,12 +133,12 @@ async def test_backup_of_a_running_member_is_rejected_after_an_hour_of_activity(
         await trio.sleep(2)
         clone = clone_member(cluster)
         await a.member.record_marker("example.org")
-        autojump_clock.jump(RENEWAL_S)
+        autojump_clock.jump(RUN_ID_RENEWAL_S)
         await trio.sleep(2)
         await cluster.kill(cluster.daemons["b"])
         await cluster.open("copy")
         await trio.sleep(5)
-        assert not takes_part(clone)
+        assert not is_participating(clone)
 
 
 async def test_startup_does_not_wait_for_unreachable_members(
@@ -148,4 +152,4 @@ async def test_startup_does_not_wait_for_unreachable_members(
         await cluster.open("b")
         started_at = trio.current_time()
         await cluster.wait_lease()
-        assert trio.current_time() - started_at < ADMISSION_S + PROOF_S
+        assert trio.current_time() - started_at < ADMISSION_TIMEOUT_S + CHALLENGE_TIMEOUT_S

@@ -24,7 +24,7 @@ from dnslb.election.raft.network.handshake import (
     HandshakeRefusal,
     Hello,
     LocalIdentity,
-    frame,
+    encode_frame,
     greeting_frame,
     greeting_from_bytes,
 )
@@ -136,8 +136,8 @@ async def test_newer_stream_from_a_peer_replaces_the_older_one(
         await read_frame(new_stream)
         await trio.sleep(SETTLED_S)
         with pytest.raises(trio.BrokenResourceError):
-            await old_stream.send_all(frame(to_bytes(StaleTermMessage(1))))
-        await new_stream.send_all(frame(to_bytes(StaleTermMessage(2))))
+            await old_stream.send_all(encode_frame(to_bytes(StaleTermMessage(1))))
+        await new_stream.send_all(encode_frame(to_bytes(StaleTermMessage(2))))
         await trio.sleep(SETTLED_S)
         assert net.drivers["a"].events == [
             ("connected", "b"),
@@ -164,7 +164,8 @@ async def test_bytes_that_wait_on_an_older_stream_are_dropped(
 
         monkeypatch.setattr(driver, "receive", receive)
         await old_stream.send_all(
-            frame(to_bytes(StaleTermMessage(1))) + frame(to_bytes(StaleTermMessage(2)))
+            encode_frame(to_bytes(StaleTermMessage(1)))
+            + encode_frame(to_bytes(StaleTermMessage(2)))
         )
         await trio.sleep(SETTLED_S)
         assert driver.events == [
@@ -241,7 +242,7 @@ async def test_messages_to_a_disconnected_peer_are_dropped(
         MAGIC[:-1] + b"\x02" + greeting_frame(Hello("b", "a", "c1", "ab", 1)),
         MAGIC + b"\xff\xff\xff\xff",
         MAGIC + (HELLO_BYTES_MAX + 1).to_bytes(4, "big"),
-        MAGIC + frame(b"\x80"),
+        MAGIC + encode_frame(b"\x80"),
         MAGIC + greeting_frame(HandshakeRefusal("no")),
         b"",
         MAGIC[:3],
@@ -308,7 +309,8 @@ async def test_streams_from_unknown_peers_are_limited_by_closing_the_oldest(
 
 
 @pytest.mark.parametrize(
-    "data", [frame(b"\x80"), (MESSAGE_BYTES_MAX + 1).to_bytes(4, "big"), frame(b"x" * 5000)]
+    "data",
+    [encode_frame(b"\x80"), (MESSAGE_BYTES_MAX + 1).to_bytes(4, "big"), encode_frame(b"x" * 5000)],
 )
 async def test_invalid_message_closes_the_stream_and_is_reported(
     data: bytes, autojump_clock: trio.testing.MockClock

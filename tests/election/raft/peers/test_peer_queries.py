@@ -24,7 +24,7 @@ endpoints = ["tcp://192.0.2.1:443"]
 """
 
 
-async def difference(tmp_path: Path, peer_text: str) -> str:
+async def config_difference(tmp_path: Path, peer_text: str) -> str:
     """Return the differences that ``a`` finds at ``b``, which has the configuration ``peer_text``."""
     loader = Loader(tmp_path)
     peer_config, local_config = (
@@ -35,8 +35,8 @@ async def difference(tmp_path: Path, peer_text: str) -> str:
     a = PeerPoller("a", lambda peer, path: b.handle_query(path, alerts))
     a.parts = lambda: digest_parts(local_config)
     await a.poll({"b": peer_config.digest}, local_config.digest)
-    assert a.difference("b", "another", local_config.digest) == ""
-    return a.difference("b", peer_config.digest, local_config.digest)
+    assert a.describe_difference("b", "another", local_config.digest) == ""
+    return a.describe_difference("b", peer_config.digest, local_config.digest)
 
 
 async def refuse(peer: str, path: str) -> bytes:
@@ -62,14 +62,14 @@ async def test_two_members_find_out_in_what_their_configurations_differ(
 ) -> None:
     peer_text = LOCAL_CONFIG.replace(old, new)
     assert peer_text != LOCAL_CONFIG
-    assert expected in await difference(tmp_path, peer_text)
+    assert expected in await config_difference(tmp_path, peer_text)
 
 
 async def test_many_differences_are_counted(tmp_path: Path) -> None:
     names = "".join(
         f'[lb."n{i}.example.org"]\nendpoints = ["tcp://192.0.2.1:1"]\n' for i in range(9)
     )
-    assert (await difference(tmp_path, LOCAL_CONFIG + names)).endswith(
+    assert (await config_difference(tmp_path, LOCAL_CONFIG + names)).endswith(
         "; there are 6 more differences"
     )
 
@@ -82,7 +82,7 @@ async def test_refused_or_malformed_peer_response_raises_no_alert() -> None:
     for query_peer in (refuse, respond):
         a = PeerPoller("a", query_peer)
         await a.poll({"b": "other"}, "ours")
-        assert (a.alerts, a.difference("b", "other", "ours")) == ({}, "")
+        assert (a.alerts, a.describe_difference("b", "other", "ours")) == ({}, "")
 
 
 async def test_certificate_alert_of_one_member_is_shown_by_all_members(

@@ -70,7 +70,9 @@ async def test_leader_knows_whether_an_operator_named_it(
         command = ("leadership_transfer_to_server", target_id, f"{target_id}:1")
         await a.raft(*(command if target_id else ("leadership_transfer",)))
         leader = (await cluster.wait_lease(ignore="" if target_id == "a" else "a")).member
-        assert (leader.elector.named_term == leader.node.member.term) == (target_id is not None)
+        assert (leader.elector.designated_term == leader.node.member.term) == (
+            target_id is not None
+        )
 
 
 async def test_impaired_member_takes_over_if_no_other_is_connected(

@@ -25,7 +25,7 @@ from dnslb.model.state.stored_state import (
     WithdrawalWindow,
 )
 from tests.decide.guard.limits import apply_limits
-from tests.election.large_decision import all_withdrawn
+from tests.election.large_decision import mass_withdrawal
 
 NAMES = [f"www{n}.example.org" for n in range(200)]
 KEY, OTHER_KEY = RRsetKey(NAMES[0], "A"), RRsetKey(NAMES[1], "A")
@@ -140,7 +140,7 @@ def test_delta_size_depends_on_the_change_not_on_the_stored_state() -> None:
 
 
 def test_largest_decision_is_split_into_steps_below_the_command_size_limit() -> None:
-    machine, record = ReplicatedStateMachine(), all_withdrawn(20_000)
+    machine, record = ReplicatedStateMachine(), mass_withdrawal(20_000)
     sizes = record_in_steps(machine, record, 50.0)
     assert sum(sizes) > 4 * COMMAND_BYTES_MAX
     assert max(sizes) < COMMAND_BYTES_MAX / 2

@@ -10,8 +10,8 @@ import trio
 import trio.testing
 
 from dnslb.election.raft.consensus.log import COMMAND
-from dnslb.election.raft.storage.state_machine import DELTA_SINCE
-from tests.election.large_decision import all_withdrawn
+from dnslb.election.raft.storage.state_machine import DELTA_VERSION
+from tests.election.large_decision import mass_withdrawal
 from tests.election.raft.daemons import raft_cluster
 
 Clock = trio.testing.MockClock
@@ -20,13 +20,13 @@ Clock = trio.testing.MockClock
 async def test_a_decision_for_all_names_is_recorded_by_all_members(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    record = all_withdrawn(10_000)
+    record = mass_withdrawal(10_000)
     async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         state = await a.member.store.propose((record,))
         assert state.checkpoint.guard == record.guard
         assert state.checkpoint.owned == record.owned
         # A member taken back to 0.1.0 stops here, and misses nothing.
-        assert a.member.node.member.log.entries[-1].command[1] == DELTA_SINCE
+        assert a.member.node.member.log.entries[-1].command[1] == DELTA_VERSION
         await trio.sleep(1)
         for name in "bc":
             assert cluster.daemons[name].states[-1][0] == state
@@ -37,7 +37,7 @@ async def test_large_decision_is_stored_despite_a_member_of_an_older_release(
 ) -> None:
     """It configures 10,000 endpoints at most, and knows neither steps nor parts. Flaps are left
     out, and are recorded once it is upgraded."""
-    record = all_withdrawn(7_000)
+    record = mass_withdrawal(7_000)
     async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         monkeypatch.setitem(a.member.node._versions, "b", 2)
         assert await a.member.store.propose((record,))

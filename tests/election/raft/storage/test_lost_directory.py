@@ -32,7 +32,7 @@ def _no_threads(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("dnslb.election.state_directory.LOCK_RETRY_S", 0.0)
 
 
-def pauses(daemon: RaftDaemon) -> set[str]:
+def paused_scopes(daemon: RaftDaemon) -> set[str]:
     return set(daemon.member.machine.state.operator.pauses)
 
 
@@ -46,7 +46,7 @@ def overwrite_files(path: Path, backup: Path) -> None:
         os.utime(shutil.copy(file, path), (1, 1))
 
 
-LOSSES: dict[str, Callable[[Path, Path], object]] = {
+DATA_LOSS_CASES: dict[str, Callable[[Path, Path], object]] = {
     "removed": lambda path, backup: shutil.rmtree(path),
     "moved": lambda path, backup: path.rename(path.with_name("moved")),
     "log removed": lambda path, backup: (path / "raft.sqlite-wal").unlink(),
@@ -55,7 +55,7 @@ LOSSES: dict[str, Callable[[Path, Path], object]] = {
 }
 
 
-@pytest.mark.parametrize("loss", LOSSES)
+@pytest.mark.parametrize("loss", DATA_LOSS_CASES)
 async def test_restart_finds_all_that_was_acknowledged(
     autojump_clock: MockClock, tmp_path: Path, loss: str
 ) -> None:
@@ -64,7 +64,7 @@ async def test_restart_finds_all_that_was_acknowledged(
         await a.raft("snapshot")
         shutil.copytree(a.directory, tmp_path / "backup")
         await pause(a, "in the log")
-        LOSSES[loss](a.directory, tmp_path / "backup")
+        DATA_LOSS_CASES[loss](a.directory, tmp_path / "backup")
         if loss != "overwritten":
             await pause(a, "in the log")
         await trio.sleep(3)
@@ -73,7 +73,7 @@ async def test_restart_finds_all_that_was_acknowledged(
         await cluster.kill(a)
         await cluster.open("a")
         await trio.sleep(3)
-        assert pauses(a) == {"in the snapshot", "in the log", "afterwards"}
+        assert paused_scopes(a) == {"in the snapshot", "in the log", "afterwards"}
         is_kept = (a.directory / "raft.sqlite.replaced").exists()
         assert is_kept == (loss not in ("removed", "moved"))
 
@@ -92,7 +92,9 @@ async def test_cluster_restarts_after_all_directories_were_removed(
         await trio.sleep(5)
         await pause(await cluster.wait_lease(), "new")
         await trio.sleep(1)
-        assert [pauses(daemon) for daemon in cluster.daemons.values()] == [{"kept", "new"}] * 3
+        assert [paused_scopes(daemon) for daemon in cluster.daemons.values()] == [
+            {"kept", "new"}
+        ] * 3
 
 
 async def test_leader_refuses_commands_until_it_can_recreate_its_state_directory(

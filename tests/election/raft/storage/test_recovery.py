@@ -12,7 +12,7 @@ import trio.testing
 
 from dnslb.election.raft.consensus.context import RaftSettings
 from dnslb.election.raft.consensus.core import RaftMember
-from dnslb.election.raft.consensus.lease import LAN
+from dnslb.election.raft.consensus.lease import LAN_TIMINGS
 from dnslb.election.raft.consensus.log import (
     FIRST_ENTRY,
     NO_OP,
@@ -86,7 +86,7 @@ async def test_recovered_cluster_and_surviving_old_cluster_refuse_each_other(
                 await trio.sleep(0.01)
         await trio.sleep(20)
         assert recovered_node.node is not None
-        assert recovered_node.machine.lines == [b"both know it"]
+        assert recovered_node.state_machine.lines == [b"both know it"]
         assert (recovered_node.member.role, leader.member.role) == ("leader", "leader")
         assert recovered_node.member.configuration.voters == {"c"}
         assert leader.member.configuration.voters == {"a", "b", "c"}
@@ -100,8 +100,8 @@ async def test_recovered_cluster_and_surviving_old_cluster_refuse_each_other(
         await recovered_node.node.propose(b"the new one alone knows it")
         await leader.node.propose(b"again the old ones alone")
         await trio.sleep(5)
-        assert b"the new one alone knows it" not in leader.machine.lines
-        assert b"again the old ones alone" not in recovered_node.machine.lines
+        assert b"the new one alone knows it" not in leader.state_machine.lines
+        assert b"again the old ones alone" not in recovered_node.state_machine.lines
         # The old ones dial the new one; made to dial them, it is refused as well.
         assert "a belongs to cluster c1, but c belongs to cluster c2; stop" in " ".join(
             leader.refusals
@@ -161,7 +161,7 @@ async def test_other_members_rejoin_a_recovered_cluster_with_new_directories(
         assert recovered_node.node is not None
         await recovered_node.node.propose(b"new")
         await trio.sleep(1)
-        assert [cluster.nodes[member_id].machine.lines for member_id in "abc"] == [
+        assert [cluster.nodes[member_id].state_machine.lines for member_id in "abc"] == [
             [b"kept", b"new"]
         ] * 3
         assert recovered_node.member.configuration.voters == {"a", "b", "c"}
@@ -193,7 +193,7 @@ def test_recovery_keeps_all_log_entries_at_their_indexes(tmp_path: Path, compact
         assert log.entries[:2] == [FIRST_ENTRY, RaftEntry(NO_OP, 2, 0)]
     machine = RecordingStateMachine()
     now = Now(mono=0.0, boot=0.0, wall=0.0)
-    member = RaftMember("a", log, machine, RaftSettings(LAN), random.Random(1), now)
+    member = RaftMember("a", log, machine, RaftSettings(LAN_TIMINGS), random.Random(1), now)
     while not member.is_ready:
         now = now._replace(mono=now.mono + 1.0, boot=now.boot + 1.0)
         member.tick(now)

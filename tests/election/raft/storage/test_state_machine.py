@@ -12,7 +12,7 @@ import trio.testing
 
 from dnslb.election.raft.consensus.log import COMMAND_BYTES_MAX
 from dnslb.election.raft.storage.state_machine import (
-    DELTA_SINCE,
+    DELTA_VERSION,
     RecordMarkers,
     ReplicatedStateMachine,
     from_bytes,
@@ -136,7 +136,7 @@ def test_decisions_can_be_encoded_for_members_with_command_version_1() -> None:
     lost_member = ("www.example.org", "192.0.2.2")
     guard = replace(RECORD.guard, lost={lost_member: 4.0}, kept_out=frozenset({lost_member}))
     extended_record = replace(RECORD, guard=guard, places={"example.org": "p1"})
-    assert version_needed((extended_record,)) == DELTA_SINCE
+    assert version_needed((extended_record,)) == DELTA_VERSION
     legacy_changes = without_new_fields((extended_record, *CHANGES))
     assert (legacy_changes, version_needed(legacy_changes)) == ((RECORD, *CHANGES), 1)
     machine, other_machine = ReplicatedStateMachine(), ReplicatedStateMachine()
@@ -181,7 +181,7 @@ def test_split_command_takes_effect_with_its_last_part() -> None:
         data = machine.save()()
         machine = ReplicatedStateMachine()
         machine.load(data)
-        assert (machine.state, machine.version_in_use) == (StoredState(), DELTA_SINCE)
+        assert (machine.state, machine.version_in_use) == (StoredState(), DELTA_VERSION)
     assert machine.apply(9, parts[-1]).checkpoint.precedent == activation.precedent
 
 
@@ -212,7 +212,7 @@ async def test_auto_detected_checks_are_stored_only_once_all_members_support_the
         {"www.example.org": StoredAutoCheck(AutoCheck("https", 443), ("192.0.2.1",))}
     )
     async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
-        monkeypatch.setitem(a.member.node._versions, "b", DELTA_SINCE)
+        monkeypatch.setitem(a.member.node._versions, "b", DELTA_VERSION)
         with pytest.raises(StoreError, match="the dnslb version on b is too old"):
             await a.member.store.propose((auto_checks,))
         await a.member.store.propose((RecordAutoChecks({"www.example.org": None}),))
@@ -221,4 +221,4 @@ async def test_auto_detected_checks_are_stored_only_once_all_members_support_the
         await trio.sleep(1)
         for daemon in cluster.daemons.values():
             assert daemon.member.machine.state.checkpoint.ways == auto_checks.ways
-            assert daemon.member.machine.version_in_use == DELTA_SINCE
+            assert daemon.member.machine.version_in_use == DELTA_VERSION

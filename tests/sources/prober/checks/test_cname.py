@@ -19,7 +19,7 @@ from dnslb.sources.prober.check_runner import CheckRunner
 from dnslb.sources.prober.checks.cname import HostAddresses, TargetResolver, check_any_address
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import SUCCESS, CheckResult, failed, not_checked
-from dnslb.sources.receiver.codec import WireMonitors, read_monitors
+from dnslb.sources.receiver.codec import WireMonitors, parse_monitors
 from tests.patience import WAIT_TIMEOUT_S
 from tests.system.servers.named import NamedZone, StartNamed, named
 
@@ -62,7 +62,7 @@ async def test_target_is_checked_at_its_addresses_and_must_resolve(
     )
     serve = partial(trio.serve_tcp, partial(respond, requests), 0, host="127.0.0.1")
     port = (await nursery.start(serve))[0].socket.getsockname()[1]
-    monkeypatch.setattr("dnslb.sources.prober.checks.cname.WAIT_S", WAIT_TIMEOUT_S)
+    monkeypatch.setattr("dnslb.sources.prober.checks.cname.LOOKUP_WAIT_S", WAIT_TIMEOUT_S)
     wake_sender, wake_receiver = trio.open_memory_channel[None](1)
 
     with CheckRunner[int](
@@ -166,11 +166,11 @@ class FailingResolver(SystemResolver):
     def __init__(self, failure_takes_s: float = 0.0) -> None:
         super().__init__()
         self.failing_names: set[str] = set()
-        self._failure_takes_s = failure_takes_s
+        self._failure_delay_s = failure_takes_s
 
     async def find_public_addresses(self, name: str) -> LookupResult[str]:
         if name in self.failing_names:
-            await trio.sleep(self._failure_takes_s)
+            await trio.sleep(self._failure_delay_s)
             raise LookupFailed("cannot be looked up (A): SERVFAIL")
         return LookupResult((V4,), 300 if name == "b.example." else 1)
 
@@ -232,4 +232,4 @@ def test_older_agents_get_no_url_for_the_check_of_a_target():
     (entry,) = json.loads(wire.rich_body)
     assert entry.keys().isdisjoint(("url", "check"))
     assert json.loads(wire.legacy_body) == []
-    assert read_monitors(wire.rich_body, is_rich=True).monitors.monitors == (monitor,)
+    assert parse_monitors(wire.rich_body, is_rich=True).monitors.monitors == (monitor,)

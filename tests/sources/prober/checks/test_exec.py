@@ -16,10 +16,10 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks import exec as exec_check
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.web.http import TrustStore
-from dnslb.sources.receiver.codec import read_monitors
+from dnslb.sources.receiver.codec import parse_monitors
 from tests.reasons import outcome
 from tests.sources.prober import http_check_paths
-from tests.sources.statuses import HTTP, wire
+from tests.sources.statuses import HTTP_MONITOR, to_wire
 
 
 @pytest.fixture
@@ -112,10 +112,10 @@ def test_exec_checks_are_never_sent_or_accepted_over_network() -> None:
     url = "exec://192.0.2.1/bin/true"
     with pytest.raises(InvalidValue, match="exec checks are allowed only in the local"):
         Monitor.from_url(url)
-    received_monitors = read_monitors(b'[{"id":"a","url":"%s"}]' % url.encode(), is_rich=True)
+    received_monitors = parse_monitors(b'[{"id":"a","url":"%s"}]' % url.encode(), is_rich=True)
     assert not received_monitors.monitors.monitors
     assert "exec checks are allowed only in the local" in received_monitors.problems[0]
-    assert not read_monitors(b'["%s"]' % url.encode(), is_rich=False).monitors.monitors
-    wire_monitors = wire(monitor(url), HTTP)
+    assert not parse_monitors(b'["%s"]' % url.encode(), is_rich=False).monitors.monitors
+    wire_monitors = to_wire(monitor(url), HTTP_MONITOR)
     assert b"exec" not in wire_monitors.rich_body + wire_monitors.legacy_body
     assert wire_monitors.omitted_urls == (url,)

@@ -29,7 +29,7 @@ from dnslb.sources.prober.checks import tls
 from dnslb.sources.prober.checks.registry import CheckContext, check_once, check_type_of
 from dnslb.sources.prober.checks.web import client_identity
 from dnslb.sources.prober.checks.web.http import TrustStore
-from dnslb.sources.receiver.codec import WireMonitors, read_monitors
+from dnslb.sources.receiver.codec import WireMonitors, parse_monitors
 from tests.doubles.nginx import free_ports, nginx
 from tests.patience import WAIT_TIMEOUT_S
 from tests.sources.prober import endpoints
@@ -87,7 +87,7 @@ async def check(monitor, trust=None):
 
 def as_received_by_agent(monitor):
     body = WireMonitors(MonitorList((monitor,), (0,))).rich_body
-    return json.loads(body)[0], read_monitors(body, is_rich=True).monitors.monitors[0]
+    return json.loads(body)[0], parse_monitors(body, is_rich=True).monitors.monitors[0]
 
 
 @pytest.mark.parametrize(("version", "address"), [("v1", "127.0.0.1"), ("v2", "")])
@@ -200,7 +200,7 @@ async def test_hang_up_fails_only_if_the_client_certificate_is_known_to_be_good(
         monitor = site.monitor(protocol, port, certificate=certificate, **script)
         return (await check(monitor, trust)).healthy
 
-    async with endpoints.serving(serve, context) as port:
+    async with endpoints.run_endpoint(serve, context) as port:
         assert await is_healthy(port) is None
         responses[0] = b"HTTP/1.1 200 OK\r\n\r\n"
         assert await is_healthy(port) is True
@@ -208,7 +208,7 @@ async def test_hang_up_fails_only_if_the_client_certificate_is_known_to_be_good(
         assert await is_healthy(port) is False
         monkeypatch.setattr(client_identity, "wall_s", lambda: 1e12)  # the certificate has expired
         assert await is_healthy(port) is None
-    async with endpoints.serving(endpoints.hang_up) as port:  # before it sees the certificate
+    async with endpoints.run_endpoint(endpoints.hang_up) as port:  # before it sees the certificate
         assert await is_healthy(port) is False
     with endpoints.refusing_port() as port:
         assert await is_healthy(port) is False

@@ -34,14 +34,14 @@ def checked_monitors(monkeypatch: pytest.MonkeyPatch) -> list[Monitor]:
 
 
 async def test_prober_runs_the_registered_check(checked_monitors: list[Monitor]) -> None:
-    async with endpoints.serving(endpoints.hang) as port:
+    async with endpoints.run_endpoint(endpoints.hang) as port:
         monitor = Monitor("tcp", "127.0.0.1", port)
         assert await http_check_paths.check_without_task(monitor) == FAILURE
     assert checked_monitors == [monitor]
 
 
 async def test_dnslb_check_runs_the_registered_check(checked_monitors: list[Monitor]) -> None:
-    async with endpoints.serving(endpoints.hang) as port:
+    async with endpoints.run_endpoint(endpoints.hang) as port:
         monitor = Monitor("tcp", "127.0.0.1", port)
         lb = LoadBalancer("ns.example.org", (Endpoint(monitor, monitor.host),))
         trial = await endpoint_trial.check_endpoints_once([lb])
@@ -50,7 +50,7 @@ async def test_dnslb_check_runs_the_registered_check(checked_monitors: list[Moni
 
 
 async def test_type_without_a_diagnosis_gets_no_http_diagnosis() -> None:
-    async with endpoints.serving(endpoints.hang) as port, trio.open_nursery() as nursery:
+    async with endpoints.run_endpoint(endpoints.hang) as port, trio.open_nursery() as nursery:
         with CheckRunner[str](nursery, TrustStore(), lambda: None) as checker:
             monitor = Monitor("tcp", "127.0.0.1", port)
             assert await checker.explain(monitor, (), FAILURE.reason, has_passed=True) == ""

@@ -35,7 +35,7 @@ def no_descriptor_left() -> Iterator[None]:
 
 
 async def test_a_listener_is_healthy() -> None:
-    async with endpoints.serving(endpoints.hang) as port:
+    async with endpoints.run_endpoint(endpoints.hang) as port:
         assert outcome(await tcp.check_tcp(Monitor("tcp", LOOPBACK, port))) == (True, "success")
 
 
@@ -113,7 +113,7 @@ def test_self_connected_socket_counts_as_refused() -> None:
         sock.bind((LOOPBACK, 0))
         port = sock.getsockname()[1]
         sock.connect((LOOPBACK, port))
-        assert outcome(tcp.finish(sock, port)) == (False, "connection refused")
+        assert outcome(tcp.finish_connect(sock, port)) == (False, "connection refused")
 
 
 def test_connection_reset_after_accept_counts_as_success() -> None:
@@ -121,15 +121,15 @@ def test_connection_reset_after_accept_counts_as_success() -> None:
         listener.bind((LOOPBACK, 0))
         listener.listen()
         port = listener.getsockname()[1]
-        with tcp.begin(LOOPBACK, port) as sock:
+        with tcp.start_connect(LOOPBACK, port) as sock:
             connection, _ = listener.accept()
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
             connection.close()
-            assert outcome(tcp.finish(sock, port)) == (True, "success")
+            assert outcome(tcp.finish_connect(sock, port)) == (True, "success")
 
 
 def test_immediate_connection_refusal_means_down(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(socket.socket, "connect_ex", lambda *_: errno.ECONNREFUSED)
     with pytest.raises(CheckFailed) as exc_info:
-        tcp.begin(LOOPBACK, 80)
+        tcp.start_connect(LOOPBACK, 80)
     assert outcome(exc_info.value.result) == (False, "connection refused")

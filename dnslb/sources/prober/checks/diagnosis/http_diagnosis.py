@@ -86,8 +86,8 @@ async def explain(
     path_note = ""
     if not any((monitor.path, reason.redirected_to)) and reason.kind == "status":
         path_note = f" for the default path {DEFAULT_PATH}"
-    if not has_passed and http.expression_of(monitor) is None:
-        for attempt, settings in _attempts(monitor, names):
+    if not has_passed and http.body_regex_of(monitor) is None:
+        for attempt, settings in _variants(monitor, names):
             if reason.may_be_rate_limit:
                 await trio.sleep(REQUEST_GAP_S)
             with trio.move_on_after(monitor.timeout_s):
@@ -116,7 +116,7 @@ def _has_login(monitor: Monitor) -> bool:
     return any(name.lower() == "authorization" for name, _ in headers)
 
 
-def _attempts(monitor: Monitor, names: Collection[str]) -> Iterator[tuple[Monitor, list[str]]]:
+def _variants(monitor: Monitor, names: Collection[str]) -> Iterator[tuple[Monitor, list[str]]]:
     """Yield variants of the monitor to try, each with the settings that would configure it."""
     if monitor.http is not None and monitor.http.method == "POST":
         return

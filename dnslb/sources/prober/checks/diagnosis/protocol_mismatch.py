@@ -23,7 +23,7 @@ from dnslb.sources.prober.result import CheckFailed
 
 # Each side begins with a SETTINGS frame: a length, then this type, flags and stream (RFC 9113 3.4).
 _SETTINGS = b"\x04" + bytes(5)
-_GREETING = PREFACE + b"\r\nSM\r\n\r\n" + bytes(3) + _SETTINGS
+_HTTP2_PREFACE = PREFACE + b"\r\nSM\r\n\r\n" + bytes(3) + _SETTINGS
 
 
 async def find_mismatch(monitor: Monitor, trust_store: TrustStore, reason: Reason) -> Reason | None:
@@ -43,19 +43,19 @@ async def find_mismatch(monitor: Monitor, trust_store: TrustStore, reason: Reaso
 async def _is_http2_only(monitor: Monitor, trust_store: TrustStore, reason: Reason) -> bool:
     if monitor.protocol == "http":
         return reason.kind == "not-http" and await _responds_to_preface(monitor)
-    if await _negotiate(monitor, trust_store.context_for(monitor)) == "http/1.1":
+    if await _negotiate_alpn(monitor, trust_store.context_for(monitor)) == "http/1.1":
         return False
-    return await _negotiate(monitor, await trust_store.http2_context(monitor)) == "h2"
+    return await _negotiate_alpn(monitor, await trust_store.http2_context(monitor)) == "h2"
 
 
 async def _responds_to_preface(monitor: Monitor) -> bool:
     with await proxy_header.connect(monitor) as sock:
         connection = Connection(sock)
-        await connection.send(_GREETING)
+        await connection.send(_HTTP2_PREFACE)
         return (await connection.read(3 + len(_SETTINGS))).endswith(_SETTINGS)
 
 
-async def _negotiate(monitor: Monitor, context: ssl.SSLContext) -> str | None:
+async def _negotiate_alpn(monitor: Monitor, context: ssl.SSLContext) -> str | None:
     """Return the protocol that the server selects with ALPN; None if the handshake fails."""
     with await proxy_header.connect(monitor) as sock:
         try:

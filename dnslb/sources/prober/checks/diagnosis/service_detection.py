@@ -18,12 +18,12 @@ from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import CheckFailed, CheckResult
 
 CONNECT_S_MAX = 3.0
-LOGIN_S_MAX = 2.0
+LOGIN_TIMEOUT_S = 2.0
 
 T = TypeVar("T")
 
 
-class Sample(NamedTuple):
+class ResponseSample(NamedTuple):
     """The first data from a server."""
 
     data: bytes = b""
@@ -36,24 +36,24 @@ class Sample(NamedTuple):
 
 async def sample_response(
     monitor: Monitor, request: bytes, wait_s: float, trust_store: TrustStore | None = None
-) -> Sample | None:
+) -> ResponseSample | None:
     """Send ``request``, which may be empty, and wait up to ``wait_s`` for the server's first data.
 
     Returns None if the connection fails. With ``trust_store``, the conversation runs inside TLS. A
     MySQL handshake is always finished, because unfinished ones get this host blocked.
     """
-    sample: Sample | None = None
+    sample: ResponseSample | None = None
 
     async def exchange(connection: Connection) -> bytes:
         nonlocal sample
-        sample = Sample()
+        sample = ResponseSample()
         with contextlib.suppress(CheckFailed), trio.move_on_after(wait_s):
             await connection.send(request)
             await connection.receive_more()
-        sample = Sample(bytes(connection.buffer))
+        sample = ResponseSample(bytes(connection.buffer))
         if mysql.is_greeting(sample.data):
-            with contextlib.suppress(CheckFailed), trio.move_on_after(LOGIN_S_MAX):
-                sample = Sample(sample.data, *await mysql.log_in_once(connection))
+            with contextlib.suppress(CheckFailed), trio.move_on_after(LOGIN_TIMEOUT_S):
+                sample = ResponseSample(sample.data, *await mysql.log_in_once(connection))
         return quit_message_for(request, sample.data)
 
     with contextlib.suppress(CheckFailed), trio.move_on_after(CONNECT_S_MAX) as connect_scope:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from dnslb.sources.prober.checks.buffered_connection import Connection, unexpected
-from dnslb.sources.prober.checks.service_base import Reply, passes_despite
+from dnslb.sources.prober.checks.service_base import Reply, tolerated_error
 from dnslb.sources.prober.result import failed
 
-_BIND = bytes.fromhex("300c 020101 6007 020103 0400 8000")
-_UNBIND = bytes.fromhex("3005 020102 4200")
+_BIND_REQUEST = bytes.fromhex("300c 020101 6007 020103 0400 8000")
+_UNBIND_REQUEST = bytes.fromhex("3005 020102 4200")
 _SEQUENCE, _INTEGER, _BIND_RESPONSE, _ENUMERATED = 0x30, 0x02, 0x61, 0x0A
 _UNAVAILABLE_CODES = {51: "busy", 52: "unavailable"}
 _HEALTHY_CODES = (0, 7, 8, 13, 48, 49, 50, 53)
@@ -15,7 +15,7 @@ _HEALTHY_CODES = (0, 7, 8, 13, 48, 49, 50, 53)
 
 
 async def exchange(connection: Connection) -> Reply:
-    await connection.send(_BIND)
+    await connection.send(_BIND_REQUEST)
     await _read_header(connection, _SEQUENCE)
     await connection.read(await _read_header(connection, _INTEGER))
     await _read_header(connection, _BIND_RESPONSE)
@@ -23,8 +23,8 @@ async def exchange(connection: Connection) -> Reply:
     if code in _UNAVAILABLE_CODES:
         return Reply(failed(f"the LDAP server is {_UNAVAILABLE_CODES[code]}, result code {code}"))
     if code in _HEALTHY_CODES:
-        return Reply(quit_message=_UNBIND)
-    return Reply(passes_despite(f"LDAP result code {code}"), _UNBIND)
+        return Reply(quit_message=_UNBIND_REQUEST)
+    return Reply(tolerated_error(f"LDAP result code {code}"), _UNBIND_REQUEST)
 
 
 async def _read_header(connection: Connection, tag: int) -> int:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dnslb.sources.prober.checks.buffered_connection import Connection, unexpected
-from dnslb.sources.prober.checks.service_base import Reply, passes_despite
+from dnslb.sources.prober.checks.service_base import Reply, tolerated_error
 from dnslb.sources.prober.result import failed
 
 # With a clean session and an empty client id, the check cannot displace another client.
@@ -13,7 +13,7 @@ CONNACK_ACCEPTED = _CONNACK + b"\0\0"
 """The response of a broker that has opened a session."""
 DISCONNECT = b"\xe0\x00"
 _ACCEPTED_CODE, _UNAVAILABLE_CODE = 0, 3
-_LOGIN_REFUSED = (2, 4, 5)
+_REFUSAL_CODES = (2, 4, 5)
 
 
 async def exchange(connection: Connection) -> Reply:
@@ -26,4 +26,4 @@ async def exchange(connection: Connection) -> Reply:
     if code == _ACCEPTED_CODE:
         return Reply(quit_message=DISCONNECT)
     # A broker that refuses a client closes the connection itself.
-    return Reply() if code in _LOGIN_REFUSED else Reply(passes_despite(f"MQTT return code {code}"))
+    return Reply() if code in _REFUSAL_CODES else Reply(tolerated_error(f"MQTT return code {code}"))

@@ -28,8 +28,8 @@ from dnslb.sources.prober.checks.service_base import (
     ServerState,
     ServerStates,
     Session,
-    passes_despite,
     quote_error,
+    tolerated_error,
 )
 from dnslb.sources.prober.checks.web.http import CheckServices
 from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult, failed
@@ -89,7 +89,7 @@ async def check(
             if is_backing_off and not _has_data(sock):
                 sock.close()
                 return state.refusal
-            _keep_alive(sock)
+            _enable_keepalive(sock)
             proxy_header.send_header(sock, monitor)
             connection = state.unfinished_session = Session(sock, monitor)
         if services is not None:
@@ -114,7 +114,7 @@ def _has_data(sock: socket.socket) -> bool:
     return bool(poll.poll(0))
 
 
-def _keep_alive(sock: socket.socket) -> None:
+def _enable_keepalive(sock: socket.socket) -> None:
     """Make the kernel notice within seconds if the server's host goes away or reboots."""
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for option, value in ((socket.TCP_KEEPIDLE, 1), (socket.TCP_KEEPINTVL, 1)):
@@ -168,9 +168,9 @@ def _result_of_error(packet: bytes, state: ServerState) -> CheckResult:
         return failed(f"MySQL responded with error {code}, {_UNAVAILABLE_CODES[code]}")
     error = f"{code} {quote_error(message)}"
     if not state.has_sent_login:
-        return SUCCESS if code in _HOST_REJECTED_CODES else passes_despite(error)
+        return SUCCESS if code in _HOST_REJECTED_CODES else tolerated_error(error)
     state.refused_at = mono_s()
-    fallback_result = passes_despite(f"{error}; next login in 5 minutes")
+    fallback_result = tolerated_error(f"{error}; next login in 5 minutes")
     state.refusal = LOGIN_REFUSED_RESULT if code in _LOGIN_REFUSED_CODES else fallback_result
     return state.refusal
 

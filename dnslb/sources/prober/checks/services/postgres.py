@@ -6,12 +6,12 @@ import re
 import struct
 
 from dnslb.sources.prober.checks.buffered_connection import Connection, unexpected
-from dnslb.sources.prober.checks.service_base import Reply, passes_despite, quote_error
+from dnslb.sources.prober.checks.service_base import Reply, quote_error, tolerated_error
 from dnslb.sources.prober.result import SUCCESS, CheckResult, failed
 
 _HEADER = struct.Struct("!cI")
 _PARAMETERS = b"user\0dnslb\0database\0postgres\0\0"
-STARTUP = struct.pack("!IHH", 8 + len(_PARAMETERS), 3, 0) + _PARAMETERS
+STARTUP_MESSAGE = struct.pack("!IHH", 8 + len(_PARAMETERS), 3, 0) + _PARAMETERS
 _STARTUP_WITHOUT_USER = struct.pack("!IHH", 9, 3, 0) + b"\0"
 _TERMINATE = _HEADER.pack(b"X", 4)
 _AUTHENTICATION_OK = bytes(4)
@@ -47,7 +47,7 @@ def _result_of_error(body: bytes) -> CheckResult:
     error = b"%b %b" % (fields.get(b"C", b""), fields.get(b"M", b""))
     if _UNAVAILABLE_ERRORS.match(error) and not _NO_ACCESS_TO_DATABASE.match(error):
         return failed(f"PostgreSQL responded with the error {quote_error(error)}")
-    return SUCCESS if _LOGIN_REFUSED.match(error) else passes_despite(quote_error(error))
+    return SUCCESS if _LOGIN_REFUSED.match(error) else tolerated_error(quote_error(error))
 
 
 async def is_pooler(connection: Connection) -> bool:
@@ -71,7 +71,7 @@ async def requires_password(connection: Connection) -> bool | None:
     return body != _AUTHENTICATION_OK
 
 
-async def _start(connection: Connection, message: bytes = STARTUP) -> tuple[bytes, bytes]:
+async def _start(connection: Connection, message: bytes = STARTUP_MESSAGE) -> tuple[bytes, bytes]:
     """Send a startup message, and return the type and body of the response."""
     await connection.send(message)
     kind, length = _HEADER.unpack(await connection.read(_HEADER.size))

@@ -6,7 +6,7 @@ import re
 
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.sources.prober.checks.buffered_connection import unexpected
-from dnslb.sources.prober.checks.service_base import Reply, Session, passes_despite, quote_error
+from dnslb.sources.prober.checks.service_base import Reply, Session, quote_error, tolerated_error
 from dnslb.sources.prober.result import SUCCESS, CheckResult, failed, not_checked
 
 _ERROR = re.compile(rb"-([A-Z]{1,20})\b")
@@ -18,7 +18,7 @@ _LOGIN_ERRORS = (b"-NOAUTH", b"-NOPERM")
 _ROLES = {b"master": "primary", b"slave": "replica", b"sentinel": "sentinel"}
 # A replica that has never had a link to a primary reports -1, or in old versions the Unix time.
 _NEVER_SYNCHRONIZED = re.compile(rb"master_link_down_since_seconds:(-1|\d{10})")
-_LENGTH = re.compile(rb"\$(\d{1,5})")
+_BULK_LENGTH = re.compile(rb"\$(\d{1,5})")
 
 
 async def exchange(session: Session) -> Reply:
@@ -40,10 +40,10 @@ async def _ping(session: Session) -> CheckResult:
     if line.startswith(b"+PONG"):
         return SUCCESS
     if not line.startswith(_LOGIN_ERRORS):
-        return _failure_to_serve(line) or passes_despite(_quoted_error(line))
+        return _failure_to_serve(line) or tolerated_error(_quoted_error(line))
     if monitor.password is None:
         return SUCCESS
-    return passes_despite(f"{_quoted_error(line)}; check the user and password settings")
+    return tolerated_error(f"{_quoted_error(line)}; check the user and password settings")
 
 
 async def _verify_role(session: Session) -> CheckResult:
@@ -65,7 +65,7 @@ async def _verify_synchronized(session: Session) -> CheckResult:
     if replication_state == b"connected":
         return SUCCESS
     line = await _request(session, b"INFO", b"replication")
-    if (length := _LENGTH.fullmatch(line)) is None:
+    if (length := _BULK_LENGTH.fullmatch(line)) is None:
         return _unknown_role_result("INFO", line)
     if _NEVER_SYNCHRONIZED.search(await session.read(int(length[1]))):
         return failed("the Redis replica has not synchronized with a primary since it started")

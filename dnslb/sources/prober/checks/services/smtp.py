@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from dnslb.sources.prober.checks.buffered_connection import unexpected
-from dnslb.sources.prober.checks.service_base import Reply, Session, passes_despite, quote_error
+from dnslb.sources.prober.checks.service_base import Reply, Session, quote_error, tolerated_error
 from dnslb.sources.prober.result import failed
 
 _REPLY = re.compile(rb"([2-5][0-9]{2})([- ]|$)")
@@ -20,7 +20,7 @@ async def exchange(session: Session) -> Reply:
             code = reply[1].decode()
             return Reply(failed(f"the SMTP server sent greeting code {code} instead of 220"))
         if reply[1] != b"220":
-            return Reply(passes_despite(quote_error(line)))
+            return Reply(tolerated_error(quote_error(line)))
         if reply[2] != b"-":
             return Reply(quit_message=b"QUIT\r\n")
         # Postfix's postscreen delays the last line on purpose, and takes a client that sends before

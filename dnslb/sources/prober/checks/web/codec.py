@@ -78,7 +78,7 @@ class CheckResponse(NamedTuple):
     @property
     def header_lines(self) -> list[tuple[str, str]]:
         """The headers that have arrived, with lower-case names and decoded as Latin-1."""
-        blank_line = _blank_line(self.raw_data)
+        blank_line = _find_blank_line(self.raw_data)
         return _parse_headers(
             self.raw_data[: blank_line.end() if blank_line else self.raw_data.rfind(b"\n") + 1]
         )
@@ -91,7 +91,7 @@ class CheckResponse(NamedTuple):
     @property
     def body_start(self) -> bytes:
         """`body` if it was read, otherwise the raw data that arrived together with the headers."""
-        blank_line = _blank_line(self.raw_data)
+        blank_line = _find_blank_line(self.raw_data)
         return self.body or (self.raw_data[blank_line.end() :] if blank_line else b"")
 
     @property
@@ -100,7 +100,7 @@ class CheckResponse(NamedTuple):
         headers have not all arrived.
         """
         raw_data = self.raw_data
-        if (blank_line := _blank_line(raw_data)) is None:
+        if (blank_line := _find_blank_line(raw_data)) is None:
             return None
         body = self.body or raw_data[blank_line.end() :]
         lines = b"".join(_ORIGIN_HEADER.findall(b"\n" + raw_data[: blank_line.start()]))
@@ -108,7 +108,7 @@ class CheckResponse(NamedTuple):
         return _origin_sign(self.status, lines[:_ORIGIN_HEADER_BYTES_MAX], page)
 
 
-def _blank_line(data: bytes) -> re.Match[bytes] | None:
+def _find_blank_line(data: bytes) -> re.Match[bytes] | None:
     return _LINE_END.match(data) or _BLANK_LINE.search(data)
 
 
@@ -259,11 +259,11 @@ class CheckExchange:
         return self._server_closes
 
     def _signals_close(self, response: CheckResponse) -> bool:
-        connection_header = self._arrived_headers().get(b"connection", b"")
+        connection_header = self._received_headers().get(b"connection", b"")
         options = {*map(bytes.strip, connection_header.lower().split(b","))}
         return b"close" in options or (response.is_http_1_0 and b"keep-alive" not in options)
 
-    def _arrived_headers(self) -> dict[bytes, bytes]:
+    def _received_headers(self) -> dict[bytes, bytes]:
         if self._headers is None:
             self._has_ended, self._headers = True, {}
             for _ in self._read_headers(self._headers):
@@ -279,7 +279,7 @@ class CheckExchange:
         """
         if self.server_closes(response):
             return False
-        headers = self._arrived_headers()
+        headers = self._received_headers()
         length = headers.get(b"content-length", b"")
         return (
             (self._is_truncated and not length)

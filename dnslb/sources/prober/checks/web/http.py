@@ -31,7 +31,7 @@ from dnslb.model.checks.monitor import DEFAULT_PATH, Monitor, to_address
 from dnslb.model.checks.response_origin import OriginSign
 from dnslb.model.names import to_name
 from dnslb.model.sanitize_text import bounded_message
-from dnslb.net.clock import OLDEST_WALL, wall_s
+from dnslb.net.clock import PLAUSIBLE_WALL_MIN, wall_s
 from dnslb.net.http.cache_busting import has_unique_query
 from dnslb.net.tls import (
     ReloadingContext,
@@ -226,7 +226,7 @@ def _target(text: str) -> str:
 
 
 DAY_S = 86_400.0
-SOON_S = 14 * DAY_S
+EXPIRING_S = 14 * DAY_S
 SOON_SHARE = 1 / 6
 """A certificate counts as expiring soon only within this final fraction of its lifetime, so that
 short-lived certificates do not always count as expiring.
@@ -234,7 +234,7 @@ short-lived certificates do not always count as expiring.
 
 
 def _expires_soon(valid_from_wall: float, expires_wall: float) -> bool:
-    return expires_wall - wall_s() < min(SOON_S, SOON_SHARE * (expires_wall - valid_from_wall))
+    return expires_wall - wall_s() < min(EXPIRING_S, SOON_SHARE * (expires_wall - valid_from_wall))
 
 
 def _ca_of(monitor: Monitor) -> str | None:
@@ -263,7 +263,7 @@ class TrustStore:
         self.expiries: dict[Monitor, float] = {}
         self.expiring_clients: dict[Monitor, ClientIdentity] = {}
         self._identities = WeakKeyDictionary[ssl.SSLContext, ClientIdentity]()
-        self._loading = trio.Lock()
+        self._load_lock = trio.Lock()
 
     @property
     def is_prepared(self) -> bool:
@@ -273,15 +273,15 @@ class TrustStore:
     async def ensure_loaded(self) -> None:
         """Load the CA certificates, unless that has already succeeded."""
         if not isinstance(self._context, ssl.SSLContext):
-            async with self._loading:
+            async with self._load_lock:
                 if not isinstance(self._context, ssl.SSLContext):
-                    self._context = await trio.to_thread.run_sync(self._build)
+                    self._context = await trio.to_thread.run_sync(self._build_context)
 
     async def prepare(self) -> None:
         """Load or reload the CA certificates, in a thread because it takes about 20 ms."""
         self._contexts_by_ca.clear()
         self._mtls_contexts.clear()
-        self._context = await trio.to_thread.run_sync(self._build)
+        self._context = await trio.to_thread.run_sync(self._build_context)
 
     def context(self, ca_pem: str | None = None) -> ssl.SSLContext:
         """Return the default TLS context, or the one that trusts ``ca_pem``.
@@ -291,9 +291,9 @@ class TrustStore:
         if ca_pem is not None:
             context = self._contexts_by_ca.get(ca_pem)
             if context is None:
-                context = self._contexts_by_ca[ca_pem] = self._build(ca_pem)
+                context = self._contexts_by_ca[ca_pem] = self._build_context(ca_pem)
         elif (context := self._context) is None:
-            context = self._context = self._build()
+            context = self._context = self._build_context()
         if isinstance(context, CheckResult):
             raise CheckFailed(context)
         return context
@@ -312,7 +312,7 @@ class TrustStore:
         if (mtls_context := self._mtls_contexts.get((ca, certificate))) is None:
             files = TlsFiles(self._files.ca, *map(Path, certificate))
             try:
-                mtls_context = ReloadingContext(files, partial(self._build_mutual, ca))
+                mtls_context = ReloadingContext(files, partial(self._build_mtls_context, ca))
             except ConfigError as error:
                 raise CheckFailed(not_checked(str(error))) from error
             self._mtls_contexts[ca, certificate] = mtls_context
@@ -329,7 +329,7 @@ class TrustStore:
 
     async def http2_context(self, monitor: Monitor) -> ssl.SSLContext:
         """Return a context with a monitor's CA that offers only HTTP/2. Raises `CheckFailed`."""
-        context = await trio.to_thread.run_sync(self._build, _ca_of(monitor))
+        context = await trio.to_thread.run_sync(self._build_context, _ca_of(monitor))
         if isinstance(context, CheckResult):
             raise CheckFailed(context)
         context.set_alpn_protocols(["h2"])
@@ -352,13 +352,13 @@ class TrustStore:
         else:
             self.expiries.pop(monitor, None)
 
-    def _build_mutual(self, ca_pem: str | None, files: TlsFiles) -> ssl.SSLContext:
+    def _build_mtls_context(self, ca_pem: str | None, files: TlsFiles) -> ssl.SSLContext:
         assert files.cert is not None
         context = client_context(files, ca_pem)
         self._identities[context] = ClientIdentity.read(files.cert)
         return context
 
-    def _build(self, ca_pem: str | None = None) -> ssl.SSLContext | CheckResult:
+    def _build_context(self, ca_pem: str | None = None) -> ssl.SSLContext | CheckResult:
         try:
             context = client_context(self._files, ca_pem)
         except ConfigError as error:
@@ -371,14 +371,14 @@ class TrustStore:
 REQUESTS_MAX = 10
 """The maximum number of requests per check, as in Go's net/http (defaultCheckRedirect)."""
 CHUNK_BYTES = 4096
-_HUNG_UP_CODES = frozenset({errno.ECONNRESET, errno.EPIPE})
+_DISCONNECT_ERRNOS = frozenset({errno.ECONNRESET, errno.EPIPE})
 TOO_MANY_REDIRECTS = failed(f"stopped after {REQUESTS_MAX} redirects")
 _BAD_REQUEST = 400
 _NGINX_WANTS_CERTIFICATE = b"No required SSL certificate was sent"
 """The text in nginx's error page for a missing client certificate. nginx completes the TLS
 handshake without one, so only this page shows the cause.
 """
-_WANTS_CERTIFICATE = CheckResult(False, Reason("other", cause="client-certificate"))
+_CERTIFICATE_REQUIRED = CheckResult(False, Reason("other", cause="client-certificate"))
 _NGINX_REJECTS_CERTIFICATE = b"The SSL certificate error"
 # A rejected client certificate makes the check inconclusive, because it says nothing about the
 # server's health.
@@ -386,10 +386,10 @@ _CERTIFICATE_REJECTED = not_checked(
     "the server rejects the check's client certificate; renew or replace client-crt"
 )
 _HANDSHAKE_REFUSED = failed("the peer accepted none of our TLS settings")
-HANG_UPS = (HUNG_UP, _HANDSHAKE_REFUSED)
+DISCONNECT_RESULTS = (HUNG_UP, _HANDSHAKE_REFUSED)
 """The failures by which a server may reject a client certificate without saying so."""
 _ALERT_RESULTS: Mapping[str | None, CheckResult] = {
-    "TLSV13_ALERT_CERTIFICATE_REQUIRED": _WANTS_CERTIFICATE,
+    "TLSV13_ALERT_CERTIFICATE_REQUIRED": _CERTIFICATE_REQUIRED,
     "SSLV3_ALERT_HANDSHAKE_FAILURE": _HANDSHAKE_REFUSED,
 }
 _REJECTION_STATUSES = (400, 401, 403, 495, 496)
@@ -468,7 +468,7 @@ async def check(
             result = evaluate_response(monitor, hop, response, names)
             if not isinstance(result, CheckResult):
                 hop = result
-            elif result.healthy and (expression := expression_of(monitor)) is not None:
+            elif result.healthy and (expression := body_regex_of(monitor)) is not None:
                 # This built-in expression is known to be fast, so it needs no worker process.
                 if expression == HAS_SITE:
                     has_site = _HAS_SITE.search(response.body.decode(errors="replace"))
@@ -537,7 +537,7 @@ def evaluate_response(
         target = redirect_target(monitor, hop, response.location, names)
         lines = (value for name, value in response.header_lines if name == "set-cookie")
         return target._replace(
-            method=_method_after(monitor, hop, response.status),
+            method=_redirect_method(monitor, hop, response.status),
             cookies=store_cookies(hop.cookies, lines, _cookie_host(hop), hop.target),
         )
     except RedirectRefused as refusal:
@@ -566,7 +566,7 @@ def _cookies_for(hop: RequestTarget) -> str:
     return cookie_header(hop.cookies, _cookie_host(hop), hop.target, is_https=hop.is_https)
 
 
-def _method_after(monitor: Monitor, hop: RequestTarget, status: int) -> Method | None:
+def _redirect_method(monitor: Monitor, hop: RequestTarget, status: int) -> Method | None:
     """Return the method for the request that follows a redirect (RFC 9110, 15.4).
 
     As in browsers, 303 turns every method but HEAD into GET, and 301 and 302 turn POST into GET.
@@ -576,9 +576,9 @@ def _method_after(monitor: Monitor, hop: RequestTarget, status: int) -> Method |
     return "GET" if becomes_get else hop.method
 
 
-def expression_of(monitor: Monitor) -> str | None:
+def body_regex_of(monitor: Monitor) -> str | None:
     """Return the regular expression that the response body must match, if any."""
-    return None if monitor.http is None else monitor.http.expression
+    return None if monitor.http is None else monitor.http.body_regex
 
 
 def _regex_search_result(success: CheckResult, has_match: bool | None) -> CheckResult:
@@ -609,7 +609,7 @@ async def send_request(
     try:
         response = await _send_request(monitor, hop, trust_store, services, context)
     except CheckFailed as failure:
-        if failure.result not in HANG_UPS or isinstance(failure, FailedBeforeCertificate):
+        if failure.result not in DISCONNECT_RESULTS or isinstance(failure, FailedBeforeCertificate):
             raise
         raise CheckFailed(identity.classify_hang_up(failure.result)) from failure
     if response.is_expected or response.status not in _REJECTION_STATUSES:
@@ -774,7 +774,7 @@ def result_of_broken_stream(error: trio.BrokenResourceError, monitor: Monitor) -
         if isinstance(cause, ssl.SSLError) and is_hang_up(cause):
             return HUNG_UP
         if isinstance(cause, ssl.SSLCertVerificationError):
-            if cause.verify_code == _NOT_YET_VALID and wall_s() < OLDEST_WALL:
+            if cause.verify_code == _NOT_YET_VALID and wall_s() < PLAUSIBLE_WALL_MIN:
                 return not_checked(
                     "this machine's clock is years behind, so certificates cannot be verified"
                 )
@@ -794,4 +794,4 @@ def result_of_broken_stream(error: trio.BrokenResourceError, monitor: Monitor) -
 def result_of_connection_error(error: OSError) -> CheckResult:
     """Return the check result for an error on an established connection."""
     # Treat a reset like EOF: which one we get depends only on whether the server had unread data.
-    return HUNG_UP if error.errno in _HUNG_UP_CODES else delayed_error_result(error.errno or 0)
+    return HUNG_UP if error.errno in _DISCONNECT_ERRNOS else delayed_error_result(error.errno or 0)

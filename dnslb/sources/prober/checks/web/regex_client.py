@@ -10,7 +10,7 @@ import sys
 
 import trio
 
-from dnslb.sources.prober.checks.web.regex_worker import SIZES
+from dnslb.sources.prober.checks.web.regex_worker import HEADER
 from dnslb.sources.prober.result import CheckFailed, not_checked
 
 _COMMAND = (sys.executable, "-P", "-m", "dnslb.sources.prober.checks.web.regex_worker")
@@ -47,7 +47,7 @@ class RegexSearcher:
             assert process.stdout is not None
             reply = b""
             try:
-                await process.stdin.send_all(SIZES.pack(len(message), len(text)) + message + text)
+                await process.stdin.send_all(HEADER.pack(len(message), len(text)) + message + text)
                 reply = bytes(await process.stdout.receive_some(1))
             except _CLOSED_ERRORS:
                 pass  # the worker was killed during the search

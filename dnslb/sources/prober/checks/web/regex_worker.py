@@ -12,7 +12,7 @@ import struct
 import sys
 
 CPU_S_MAX = 0.1
-SIZES = struct.Struct("!II")
+HEADER = struct.Struct("!II")
 """The request header: the lengths in bytes of the expression and the text.
 
 The reply is one byte.
@@ -21,9 +21,9 @@ The reply is one byte.
 
 def serve() -> None:
     source, sink = sys.stdin.buffer, sys.stdout.buffer
-    while len(sizes := source.read(SIZES.size)) == SIZES.size:
+    while len(sizes := source.read(HEADER.size)) == HEADER.size:
         expression, text = (
-            source.read(size).decode(errors="replace") for size in SIZES.unpack(sizes)
+            source.read(size).decode(errors="replace") for size in HEADER.unpack(sizes)
         )
         signal.setitimer(signal.ITIMER_PROF, CPU_S_MAX)
         has_match = re.search(expression, text) is not None

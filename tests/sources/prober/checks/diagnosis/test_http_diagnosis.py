@@ -80,7 +80,7 @@ async def test_advice_names_setting_that_makes_check_pass(
     serve = make_handler(
         lambda *request: OK_RESPONSE if is_good(*request) else http_response("404 Not Found")
     )
-    async with endpoints.serving(serve) as port:
+    async with endpoints.run_endpoint(serve) as port:
         monitor = Monitor("http", "127.0.0.1", port)
         assert await diagnosis_of(monitor) == (
             "HTTP 404 for the default path /healthz; "
@@ -96,7 +96,7 @@ async def test_advice_suggests_https_and_host_header_from_certificate(
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")
     context = endpoints.tls_context(authority.issue_cert("www.example.org"))
     trust = TrustStore(TlsFiles(ca=tmp_path / "ca.pem"))
-    async with endpoints.serving(make_handler(lambda *_: OK_RESPONSE), context) as port:
+    async with endpoints.run_endpoint(make_handler(lambda *_: OK_RESPONSE), context) as port:
         diagnosis = await diagnosis_of(Monitor(protocol, "127.0.0.1", port, "/"), trust)
     url_hint = "" if protocol == "https" else f"https://127.0.0.1:{port}/ and "
     assert diagnosis.endswith(f'; the check passes with {url_hint}host-header = "www.example.org"')
@@ -105,7 +105,7 @@ async def test_advice_suggests_https_and_host_header_from_certificate(
 async def test_advice_suggests_plain_http_unless_headers_are_configured() -> None:
     """Plain HTTP is not tried if there are headers, because they would be sent unencrypted."""
     options = HttpOptions(headers=(("Authorization", SourcedValue("env:TOKEN", "1234")),))
-    async with endpoints.serving(make_handler(lambda *_: OK_RESPONSE)) as port:
+    async with endpoints.run_endpoint(make_handler(lambda *_: OK_RESPONSE)) as port:
         monitor = Monitor("https", "127.0.0.1", port)
         assert (await diagnosis_of(monitor)).endswith(f"with http://127.0.0.1:{port}")
         assert "check passes" not in await diagnosis_of(replace(monitor, http=options))
@@ -116,7 +116,7 @@ async def test_advice_suggests_tcp_check_for_non_http_server() -> None:
         await stream.send_all(b"220 mail.example.org ESMTP\r\n")
         await stream.receive_some(4096)
 
-    async with endpoints.serving(serve) as port:
+    async with endpoints.run_endpoint(serve) as port:
         diagnosis = await diagnosis_of(Monitor("http", "127.0.0.1", port))
     assert diagnosis.startswith(NOT_HTTP.message)
     assert diagnosis.endswith(f"; to check only the port, use tcp://127.0.0.1:{port}")
@@ -134,7 +134,7 @@ async def test_advice_suggests_tcp_check_for_non_http_server() -> None:
     ],
 )
 async def test_failure_message_quotes_start_of_response_body(body: str, excerpt: str) -> None:
-    async with endpoints.serving(
+    async with endpoints.run_endpoint(
         make_handler(lambda *_: http_response("400 Bad Request", body))
     ) as port:
         diagnosis = await diagnosis_of(Monitor("http", "127.0.0.1", port))
@@ -143,7 +143,7 @@ async def test_failure_message_quotes_start_of_response_body(body: str, excerpt:
 
 
 async def test_failure_message_omits_a_path_that_the_url_shows() -> None:
-    async with endpoints.serving(
+    async with endpoints.run_endpoint(
         make_handler(lambda *_: http_response("500 Oops", "no database"))
     ) as port:
         diagnosis = await diagnosis_of(Monitor("http", "127.0.0.1", port, path="/ready"))
@@ -152,7 +152,7 @@ async def test_failure_message_omits_a_path_that_the_url_shows() -> None:
 
 async def test_advice_for_401_suggests_credentials_or_expected_status() -> None:
     serve = make_handler(lambda *_: http_response("401 Unauthorized"))
-    async with endpoints.serving(serve) as port:
+    async with endpoints.run_endpoint(serve) as port:
         monitor = Monitor("http", "127.0.0.1", port)
         diagnosis = await diagnosis_of(monitor)
         assert diagnosis.endswith("; set user and password, or add 401 to expect")
@@ -169,7 +169,7 @@ async def test_previously_healthy_server_gets_only_one_diagnostic_request() -> N
         requests.append((request[0], request[1]))
         return http_response("503 Service Unavailable", "the database is away")
 
-    async with endpoints.serving(make_handler(respond)) as port:
+    async with endpoints.run_endpoint(make_handler(respond)) as port:
         diagnosis = await diagnosis_of(Monitor("http", "127.0.0.1", port), has_passed=True)
     assert diagnosis.endswith('/healthz, body "the database is away"')
     assert len(requests) == 2
@@ -189,7 +189,7 @@ async def test_advice_is_included_in_report_and_repeated_unchanged() -> None:
             assert report.votes == bytes([DOWN])
             is_repeated.set()
 
-    async with endpoints.serving(serve) as port, trio.open_nursery() as nursery:
+    async with endpoints.run_endpoint(serve) as port, trio.open_nursery() as nursery:
         monitors = MonitorList((Monitor("http", "127.0.0.1", port, interval_s=0.1),))
         prober = Prober("fra-1", keep_alive_s=0.1)
         nursery.start_soon(prober.run, deliver, Watchable(monitors))
@@ -228,7 +228,7 @@ async def test_body_mismatch_shows_the_response_after_a_redirect(
     serve = make_handler(
         lambda path, _: http_response("200 OK", "<b>starting</b>") if path == "/new" else redirect
     )
-    async with endpoints.serving(serve) as port:
+    async with endpoints.run_endpoint(serve) as port:
         options = HttpOptions(body=body)
         monitor = Monitor("http", "127.0.0.1", port, "/", timeout_s=30, expect=expect, http=options)
         reason = (await http_check_paths.check_without_task(monitor)).reason
@@ -240,7 +240,7 @@ async def test_body_mismatch_shows_the_response_after_a_redirect(
 
 
 async def test_http2_server_is_named_as_the_cause() -> None:
-    async with endpoints.serving(endpoints.responder(SETTINGS)) as port:
+    async with endpoints.run_endpoint(endpoints.responder(SETTINGS)) as port:
         monitor = Monitor("http", "127.0.0.1", port, timeout_s=30)
         diagnosis = await http_diagnosis.diagnose(
             monitor, NAMES, TrustStore(), NOT_HTTP.reason, has_passed=False

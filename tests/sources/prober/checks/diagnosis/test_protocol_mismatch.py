@@ -19,7 +19,7 @@ from tests.sources.prober.checks.diagnosis.sample_data import SETTINGS
 HOST = "127.0.0.1"
 
 
-async def mismatch(monitor: Monitor) -> Reason | None:
+async def diagnose_mismatch(monitor: Monitor) -> Reason | None:
     trust = TrustStore()
     return await find_mismatch(monitor, trust, (await http.check(monitor, trust)).reason)
 
@@ -33,8 +33,8 @@ async def test_clear_text_http2_is_recognized(response: bytes, expected: Reason 
         await stream.receive_some()
         await stream.send_all(response)
 
-    async with endpoints.serving(serve) as port:
-        assert await mismatch(Monitor("http", HOST, port, timeout_s=30)) == expected
+    async with endpoints.run_endpoint(serve) as port:
+        assert await diagnose_mismatch(Monitor("http", HOST, port, timeout_s=30)) == expected
 
 
 @pytest.mark.parametrize(
@@ -50,7 +50,7 @@ async def test_http2_over_tls_is_recognized(protocols: list[str], cause: str | N
     async def hang_up_after_handshake(stream: trio.abc.Stream) -> None:
         await stream.send_all(b"")
 
-    async with endpoints.serving(hang_up_after_handshake, context) as port:
-        reason = await mismatch(Monitor("https", HOST, port, timeout_s=30, http=options))
+    async with endpoints.run_endpoint(hang_up_after_handshake, context) as port:
+        reason = await diagnose_mismatch(Monitor("https", HOST, port, timeout_s=30, http=options))
     assert (reason and reason.cause) == cause
     assert reason is None or decode_reason(encode_reason(reason)) == reason

@@ -46,12 +46,12 @@ class Script:
 
     def __init__(self, *messages: bytes) -> None:
         self.messages = messages
-        self.connections = 0
+        self.connection_count = 0
         self.received_bytes = b""
         self.saw_fin = trio.Event()
 
     async def __call__(self, stream: trio.abc.Stream) -> None:
-        self.connections += 1
+        self.connection_count += 1
         for request, response in zip(self.messages[::2], self.messages[1::2], strict=False):
             for _ in request:
                 self.received_bytes += await stream.receive_some(1)

@@ -23,7 +23,7 @@ from dnslb.model.checks.monitor import END_OF_INPUT, Monitor
 from dnslb.model.checks.service_protocols import SERVICES, Role, Service
 from dnslb.sources.prober.checks.dns import SERVER_FAILURE
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
-from dnslb.sources.prober.checks.service_base import ServerStates, key_of
+from dnslb.sources.prober.checks.service_base import ServerStates, server_key
 from dnslb.sources.prober.checks.services import mysql
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import REFUSED, SUCCESS, CheckResult
@@ -53,14 +53,14 @@ async def check(
     return await check_once(monitor, CheckContext(TrustStore(), servers=states))
 
 
-def set_completed(states: ServerStates, service: Service, port: int) -> None:
-    states.seen_protocols.add(key_of(Monitor("tcp", HOST, port, service=service)))
+def mark_protocol_seen(states: ServerStates, service: Service, port: int) -> None:
+    states.seen_protocols.add(server_key(Monitor("tcp", HOST, port, service=service)))
 
 
 @pytest.mark.parametrize("service", SERVICES)
 async def test_prober_repeats_the_recorded_exchange_and_closes_with_fin(service: Service) -> None:
     script = Script(*RECORDED_EXCHANGES[service])
-    async with endpoints.serving(script) as port:
+    async with endpoints.run_endpoint(script) as port:
         monitor = Monitor("tcp", HOST, port, service=service, timeout_s=TIMEOUT_S)
         assert await http_check_paths.check_without_task(monitor) == SUCCESS
         with trio.fail_after(WAIT_TIMEOUT_S):
@@ -134,7 +134,7 @@ async def test_first_reply_decides_the_result_and_proves_the_protocol(
     states: ServerStates, service: Service, response: bytes, message: str
 ) -> None:
     script = Script(RECORDED_EXCHANGES[service][0], response)
-    async with endpoints.serving(script) as port:
+    async with endpoints.run_endpoint(script) as port:
         result = await check(service, port, states)
         script.messages = RECORDED_EXCHANGES[service][0], b"hi\r\n" * 50
         foreign_result = await check(service, port, states)
@@ -155,7 +155,7 @@ async def test_mysql_error_after_the_login_is_not_taken_for_a_missing_account(
     states: ServerStates, code: int, message: str, healthy: bool, kind: str
 ) -> None:
     script = Script(b"", MYSQL_GREETING, MYSQL_LOGIN, mysql_error(code, f"#HY000{message}", 2))
-    async with endpoints.serving(script) as port:
+    async with endpoints.run_endpoint(script) as port:
         result = await check("mysql", port, states)
         assert await check("mysql", port, states) == result
     assert (result.healthy, result.reason.kind) == (healthy, kind)
@@ -164,8 +164,8 @@ async def test_mysql_error_after_the_login_is_not_taken_for_a_missing_account(
 
 async def test_unfinished_smtp_greeting_passes_without_a_command(states: ServerStates) -> None:
     script = Script(b"", b"220-mx.example.org\r\n")
-    async with endpoints.serving(script) as port:
-        set_completed(states, "smtp", port)
+    async with endpoints.run_endpoint(script) as port:
+        mark_protocol_seen(states, "smtp", port)
         with trio.fail_after(WAIT_TIMEOUT_S):
             # A loaded machine may miss the short timeout.
             while await check("smtp", port, states, 0.3) != SUCCESS:
@@ -179,7 +179,7 @@ async def test_late_greeting_passes_within_the_greeting_time(states: ServerState
         await trio.sleep(0.1)
         await stream.send_all(RECORDED_EXCHANGES["smtp"][1])
 
-    async with endpoints.serving(serve) as port:
+    async with endpoints.run_endpoint(serve) as port:
         monitor = Monitor("tcp", HOST, port, service="smtp", timeout_s=0.01, greeting_s=TIMEOUT_S)
         assert await check_once(monitor, CheckContext(TrustStore())) == SUCCESS
 
@@ -188,7 +188,7 @@ async def test_late_greeting_passes_within_the_greeting_time(states: ServerState
 async def test_server_that_never_completed_the_exchange_stays_up_until_it_refuses(
     states: ServerStates, service: Service
 ) -> None:
-    async with endpoints.serving(Script(b"", b"\x15\x03\x03\0\x02\x02\x46\n")) as port:
+    async with endpoints.run_endpoint(Script(b"", b"\x15\x03\x03\0\x02\x02\x46\n")) as port:
         result = await check(service, port, states)
     assert (result.healthy, result.reason.kind) == (True, "connect-only")
     assert decode_reason(encode_reason(result.reason)) == result.reason
@@ -198,7 +198,7 @@ async def test_server_that_never_completed_the_exchange_stays_up_until_it_refuse
 
 async def test_silence_fails_only_after_a_completed_exchange(states: ServerStates) -> None:
     script = Script()
-    async with endpoints.serving(script) as port:
+    async with endpoints.run_endpoint(script) as port:
         assert (await check("redis", port, states, 1.0)).reason.kind == "connect-only"
         script.messages = RECORDED_EXCHANGES["redis"]
         assert await check("redis", port, states) == SUCCESS
@@ -206,11 +206,16 @@ async def test_silence_fails_only_after_a_completed_exchange(states: ServerState
         assert (await check("redis", port, states, 0.05)).reason.kind == "timeout"
 
 
-AUTH = b"*3\r\n$4\r\nAUTH\r\n$2\r\nme\r\n$7\r\nhunter2\r\n"
-PING, ROLE = RECORDED_EXCHANGES["redis"][0], b"*1\r\n$4\r\nROLE\r\n"
-INFO = b"*2\r\n$4\r\nINFO\r\n$11\r\nreplication\r\n"
-LOGIN_EXCHANGE = (AUTH, b"+OK\r\n", PING, b"+PONG\r\n")
-REJECTED_LOGIN = (AUTH, b"-ERR unknown command, args: 'hunter2'\r\n", PING, b"-NOAUTH no\r\n")
+REDIS_AUTH = b"*3\r\n$4\r\nAUTH\r\n$2\r\nme\r\n$7\r\nhunter2\r\n"
+REDIS_PING, ROLE = RECORDED_EXCHANGES["redis"][0], b"*1\r\n$4\r\nROLE\r\n"
+REDIS_INFO = b"*2\r\n$4\r\nINFO\r\n$11\r\nreplication\r\n"
+LOGIN_EXCHANGE = (REDIS_AUTH, b"+OK\r\n", REDIS_PING, b"+PONG\r\n")
+REJECTED_LOGIN = (
+    REDIS_AUTH,
+    b"-ERR unknown command, args: 'hunter2'\r\n",
+    REDIS_PING,
+    b"-NOAUTH no\r\n",
+)
 PRIMARY_EXCHANGE = (ROLE, b"*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n")
 
 
@@ -220,7 +225,7 @@ def replica_exchange(link_state: bytes, down_s: int | None = None) -> tuple[byte
         link_state,
     )
     info = f"role:slave\r\nmaster_link_down_since_seconds:{down_s}\r\n".encode()
-    info_exchange = () if down_s is None else (INFO, b"$%d\r\n%b\r\n" % (len(info), info))
+    info_exchange = () if down_s is None else (REDIS_INFO, b"$%d\r\n%b\r\n" % (len(info), info))
     return (*LOGIN_EXCHANGE, ROLE, role, *info_exchange)
 
 
@@ -233,7 +238,9 @@ def replica_exchange(link_state: bytes, down_s: int | None = None) -> tuple[byte
         pytest.param(
             "primary", (*REJECTED_LOGIN, ROLE, b"-NOAUTH no\r\n"), None, id="wrong-password"
         ),
-        pytest.param("primary", (AUTH, b"hi\r\n", PING, b"hi\r\n"), None, id="not-redis"),
+        pytest.param(
+            "primary", (REDIS_AUTH, b"hi\r\n", REDIS_PING, b"hi\r\n"), None, id="not-redis"
+        ),
         pytest.param("replica", replica_exchange(b"connected"), True, id="replica"),
         pytest.param("replica", replica_exchange(b"connect", 7), True, id="link-lost"),
         pytest.param("replica", replica_exchange(b"sync", -1), False, id="never-synchronized"),
@@ -248,7 +255,7 @@ async def test_redis_login_and_role_add_to_the_check(
     role: Role | None, messages: tuple[bytes, ...], healthy: bool | None
 ) -> None:
     script, login = Script(*messages), {"user": "me", "password": SourcedValue("", "hunter2")}
-    async with endpoints.serving(script) as port:
+    async with endpoints.run_endpoint(script) as port:
         monitor = Monitor(
             "tcp", HOST, port, service="redis", role=role, timeout_s=TIMEOUT_S, **login
         )
@@ -260,11 +267,11 @@ async def test_redis_login_and_role_add_to_the_check(
 
 async def test_refused_mysql_login_is_not_repeated_until_its_time(states: ServerStates) -> None:
     script = Script(b"", MYSQL_GREETING, MYSQL_LOGIN, MYSQL_DENIED)
-    async with endpoints.serving(script) as port:
+    async with endpoints.run_endpoint(script) as port:
         assert [await check("mysql", port, states) for _ in range(5)] == [
             mysql.LOGIN_REFUSED_RESULT
         ] * 5
-        assert script.connections == 1
+        assert script.connection_count == 1
         states.state_for(
             Monitor("tcp", HOST, port, service="mysql")
         ).refused_at -= mysql.REFUSED_RETRY_S
@@ -281,20 +288,20 @@ async def test_mysql_checks_share_one_connection_while_the_server_hangs(
         await resumed.wait()
         await script(stream)
 
-    async with endpoints.serving(serve) as port:
-        set_completed(states, "mysql", port)
+    async with endpoints.run_endpoint(serve) as port:
+        mark_protocol_seen(states, "mysql", port)
         for _ in range(3):
             assert (await check("mysql", port, states, 0.2)).reason.kind == "timeout"
         resumed.set()
         assert await check("mysql", port, states) == SUCCESS
-    assert script.connections == 1
+    assert script.connection_count == 1
 
 
 MISMATCH_MESSAGE = "the response does not contain 'OK'; received \"VERSION 1.6\""
 
 
 async def test_wrong_response_on_an_open_connection_is_not_called_a_timeout() -> None:
-    async with endpoints.serving(Script(b"", b"VERSION 1.6\r\n")) as port:
+    async with endpoints.run_endpoint(Script(b"", b"VERSION 1.6\r\n")) as port:
         monitor = Monitor("tcp", HOST, port, expect_text="OK", timeout_s=0.2)
         with trio.fail_after(WAIT_TIMEOUT_S):
             # A loaded machine may miss the short timeout.
@@ -311,7 +318,7 @@ async def test_wrong_response_on_an_open_connection_is_not_called_a_timeout() ->
 async def test_tcp_check_sends_and_expects_text(expect_text: str, message: str) -> None:
     requests: list[bytes] = []
     serve = endpoints.responder(b"VER", b"SION 1.6\r\n", requests=requests, closing=True)
-    async with endpoints.serving(serve) as port:
+    async with endpoints.run_endpoint(serve) as port:
         monitor = Monitor("tcp", HOST, port, send="version\r\n\r\n", expect_text=expect_text)
         assert (await http_check_paths.check_without_task(monitor)).message == message
     assert requests == [b"version\r\n\r\n"]
@@ -323,7 +330,7 @@ async def test_tcp_check_sends_and_expects_text(expect_text: str, message: str) 
 async def test_tls_check_verifies_the_certificate(name: str, kind: str) -> None:
     ca = trustme.CA()
     options = HttpOptions(ca=SourcedValue("", ca.cert_pem.bytes().decode()), server_name=name)
-    async with endpoints.serving(
+    async with endpoints.run_endpoint(
         endpoints.hang, endpoints.tls_context(ca.issue_cert("a.example"))
     ) as port:
         result = await http_check_paths.check_without_task(Monitor("tls", HOST, port, http=options))
@@ -399,18 +406,18 @@ async def test_tls_check_reaches_the_service_behind_a_proxy_and_says_goodbye(
     async def without_backend(stream: trio.abc.Stream) -> None:
         await stream.send_all(b"")  # completes the handshake
 
-    async with endpoints.serving(serve, certificate) as port:
+    async with endpoints.run_endpoint(serve, certificate) as port:
         assert await run(port) == SUCCESS
         with trio.fail_after(WAIT_TIMEOUT_S):
             await script.saw_fin.wait()
     assert script.received_bytes == messages[0] + messages[2]
-    async with endpoints.serving(without_backend, certificate) as port:
+    async with endpoints.run_endpoint(without_backend, certificate) as port:
         assert (await run(port)).healthy is False
 
 
 async def test_half_close_passes_only_if_the_server_reacts() -> None:
     script = Script()
-    async with endpoints.serving(script) as port:
+    async with endpoints.run_endpoint(script) as port:
         monitor = Monitor("tcp", HOST, port, send=END_OF_INPUT, timeout_s=TIMEOUT_S)
         assert await http_check_paths.check_without_task(monitor) == SUCCESS
     assert (script.received_bytes, script.saw_fin.is_set()) == (b"", True)

@@ -50,7 +50,7 @@ async def first_vote(port: int, state_dir: Path | None) -> int:
 
 async def test_server_that_spoke_before_a_restart_is_not_connect_only(tmp_path: Path) -> None:
     script = Script(*RECORDED_EXCHANGES["redis"])
-    async with endpoints.serving(script) as port:
+    async with endpoints.run_endpoint(script) as port:
         assert await first_vote(port, tmp_path) == UP
         script.messages = RECORDED_EXCHANGES["redis"][0], b"garbage\r\n"
         assert await first_vote(port, tmp_path) == DOWN

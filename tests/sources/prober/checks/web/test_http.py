@@ -20,7 +20,7 @@ OK_RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 
 
 async def check_response(*chunks: bytes, **options: object) -> CheckResult:
-    async with endpoints.serving(endpoints.responder(*chunks)) as port:
+    async with endpoints.run_endpoint(endpoints.responder(*chunks)) as port:
         monitor = Monitor("http", "127.0.0.1", port, **options)  # type: ignore[arg-type]
         return await http_check_paths.check(monitor)
 
@@ -53,7 +53,7 @@ async def test_request_line_and_headers_follow_monitor_settings(
     options: dict[str, str], line: bytes, host: bytes | None
 ) -> None:
     requests: list[bytes] = []
-    async with endpoints.serving(endpoints.responder(OK_RESPONSE, requests=requests)) as port:
+    async with endpoints.run_endpoint(endpoints.responder(OK_RESPONSE, requests=requests)) as port:
         monitor = Monitor("http", "127.0.0.1", port, **options)  # type: ignore[arg-type]
         assert (await http_check_paths.check(monitor)).healthy
         host = host or b"127.0.0.1:%d" % port
@@ -116,7 +116,7 @@ async def test_status_line_decides_despite_malformed_headers(head: bytes) -> Non
 
 async def test_response_headers_may_end_at_connection_close() -> None:
     serve = endpoints.responder(b"HTTP/1.0 200 OK\r\n", closing=True)
-    async with endpoints.serving(serve) as port:
+    async with endpoints.run_endpoint(serve) as port:
         assert (await http_check_paths.check(Monitor("http", "127.0.0.1", port))).healthy
 
 
@@ -169,7 +169,7 @@ async def test_disconnect_before_complete_status_line_fails_check(prefix: bytes)
 
 
 async def check_truncated(prefix: bytes) -> CheckResult:
-    async with endpoints.serving(endpoints.responder(prefix, closing=True)) as port:
+    async with endpoints.run_endpoint(endpoints.responder(prefix, closing=True)) as port:
         return await http_check_paths.check(Monitor("http", "127.0.0.1", port))
 
 
@@ -192,7 +192,7 @@ async def test_connection_reset_fails_check() -> None:
         await stream.receive_some(4096)
         stream.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
 
-    async with endpoints.serving(serve) as port:
+    async with endpoints.run_endpoint(serve) as port:
         result = await http_check_paths.check(Monitor("http", "127.0.0.1", port))
     assert outcome(result) == (False, "connection closed without a response")
 
@@ -213,7 +213,7 @@ async def test_closed_port_fails_with_connection_refused() -> None:
 )
 def test_arbitrary_response_yields_up_or_down(answer: bytes) -> None:
     async def run_check() -> None:
-        async with endpoints.serving(endpoints.responder(answer, closing=True)) as port:
+        async with endpoints.run_endpoint(endpoints.responder(answer, closing=True)) as port:
             outcomes.append(
                 (await http_check_paths.check(Monitor("http", "127.0.0.1", port))).healthy
             )

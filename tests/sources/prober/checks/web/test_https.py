@@ -37,7 +37,7 @@ async def run_check(
     host_header: str | None = None,
     serve: endpoints.Serve = SERVE_OK,
 ) -> CheckResult:
-    async with endpoints.serving(serve, endpoints.tls_context(certificate)) as port:
+    async with endpoints.run_endpoint(serve, endpoints.tls_context(certificate)) as port:
         monitor = Monitor("https", "127.0.0.1", port, host_header=host_header)
         return await http.check(monitor, trust)
 
@@ -57,7 +57,7 @@ async def test_the_host_header_is_the_server_name_sent(trust: TrustStore) -> Non
     context = endpoints.tls_context(AUTHORITY.issue_cert("www.example.org", "127.0.0.1"))
     names: list[str | None] = []
     context.sni_callback = lambda _, name, __: names.append(name)
-    async with endpoints.serving(endpoints.responder(OK_RESPONSE), context) as port:
+    async with endpoints.run_endpoint(endpoints.responder(OK_RESPONSE), context) as port:
         for host_header in ("www.example.org", None):
             monitor = Monitor("https", "127.0.0.1", port, host_header=host_header)
             assert (await http.check(monitor, trust)).healthy
@@ -136,7 +136,7 @@ async def test_endpoint_without_tls_fails_check(trust: TrustStore) -> None:
         await stream.receive_some(10)
         await stream.send_all(b"HTTP/1.1 400 Bad Request\r\n\r\n")
 
-    async with endpoints.serving(serve) as port:
+    async with endpoints.run_endpoint(serve) as port:
         result = await http.check(Monitor("https", "127.0.0.1", port), trust)
     assert outcome(result) == (False, "the peer does not speak TLS")
 

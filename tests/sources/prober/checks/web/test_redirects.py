@@ -30,7 +30,7 @@ class Site:
 
     def __init__(self, paths: Mapping[str, int | str], redirect: int = 301) -> None:
         self.paths = paths
-        self.redirect = redirect
+        self.redirect_status = redirect
         self.port = 0
         self.requests: list[tuple[str, str]] = []
         self.methods: list[str] = []
@@ -49,7 +49,7 @@ class Site:
         else:
             location = response.replace("PORT", str(self.port)).encode("utf-8", "surrogateescape")
             head = b"HTTP/1.1 %d x\r\nX : y\r\nlocation :%b\r\n\r\n"
-            await stream.send_all(head % (self.redirect, location))
+            await stream.send_all(head % (self.redirect_status, location))
 
 
 @contextlib.asynccontextmanager
@@ -60,7 +60,7 @@ async def open_site(
     context = None
     if cert_names:
         context = endpoints.tls_context(AUTHORITY.issue_cert(*cert_names))
-    async with endpoints.serving(site.serve, context) as site.port:
+    async with endpoints.run_endpoint(site.serve, context) as site.port:
         yield site
 
 
