@@ -203,7 +203,8 @@ class UpstreamSession:
     def _logging_failures(self, operation: str) -> Iterator[None]:
         """Log the failures of an operation, once per distinct error, and log its recovery.
 
-        ``operation`` is a verb phrase that the upstream's name completes, such as "send reports to".
+        ``operation`` is a verb phrase that the upstream's name completes, such as "send reports
+        to".
         """
         try:
             yield
@@ -273,8 +274,9 @@ class ResolvedUpstream:
     """Maintains an `UpstreamSession` to every address of one upstream URL, for upstream mode "all".
 
     For example, a headless Kubernetes service has one address per replica. An address is dropped
-    only when lookups omit it: twice in a row if its session is failing, otherwise `MISSED_LOOKUPS_MAX`
-    times. ``open_session`` creates the session for an address; this class closes it.
+    only when lookups omit it: twice in a row if its session is failing, otherwise
+    `MISSED_LOOKUPS_MAX` times. ``open_session`` creates the session for an address; this class
+    closes it.
     """
 
     def __init__(

@@ -473,8 +473,8 @@ class VoteLookup:
     An agent without a fresh report votes unknown. Right after a reload, a report may refer to the
     previous monitor list; its votes are then looked up by monitor instead of by index.
 
-    ``built_in`` supplies the built-in agent's round-trip times. They are not part of `Status`, which
-    would otherwise change with every check and wake all watchers.
+    ``built_in`` supplies the built-in agent's round-trip times. They are not part of `Status`,
+    which would otherwise change with every check and wake all watchers.
     """
 
     def __init__(self, status: Status, now: Now, built_in: BuiltInAgent | None = None) -> None:
@@ -592,7 +592,7 @@ def endpoint_chunks(
     """Yield a JSON list of `messages.Endpoint` in chunks.
 
     ``lb`` restricts the list to one load balancer, at every provider that the name refers to.
-    ``selector`` restricts it to the endpoints that match this selector. With ``services``, each
+    ``selector`` restricts it to the matching endpoints. With ``services``, each
     endpoint names its service; see `add_service`.
     """
     lbs = None if lb is None else status.matching_names(lb, status.loadbalancers)

@@ -359,8 +359,8 @@ class LeaderCache:
     """A follower's cache of what only the leader knows: its DNS changes and what DNS serves.
 
     The leader is polled at most once per second, with a short timeout, and its last response is
-    used in between, for at most `CACHE_FRESH_S`. After that, only its applied changes are kept, and the
-    member reports its own view of DNS. ``forward`` is None if there are no other instances.
+    used in between, for at most `CACHE_FRESH_S`. After that, only its applied changes are kept, and
+    the member reports its own view of DNS. ``forward`` is None if there are no other instances.
     """
 
     def __init__(self, forward: ForwardToLeader | None, cluster: Cluster, clock: Clock) -> None:

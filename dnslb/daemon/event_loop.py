@@ -222,7 +222,7 @@ class Mailbox:
         self._queue[agent] = event
 
     async def deliver(self, report: Report) -> None:
-        """Queue a health report without blocking. Implements `dnslb.ports.Deliver`."""
+        """Queue a health report without blocking. Implements `dnslb.ports.DeliverReport`."""
         self.put_nowait(ReportArrived(report))
         await trio.lowlevel.checkpoint()
 

@@ -35,9 +35,9 @@ REPORT_DELAY_S = 0.1
 class HealthSources:
     """The health sources of one instance: the built-in prober, the agent receiver and etcd.
 
-    The prober only runs while this instance is one of the agents. Each report goes to ``share_report``,
-    for the other members, and to ``deliver``, for the controller. When a report contains a new
-    failure, all other agents check that endpoint immediately.
+    The prober only runs while this instance is one of the agents. Each report goes to
+    ``share_report``, for the other members, and to ``deliver``, for the controller. When a report
+    contains a new failure, all other agents check that endpoint immediately.
     """
 
     def __init__(
@@ -118,7 +118,7 @@ class HealthSources:
     async def _forward_report(self, report: Report) -> None:
         """Pass a health report to the other members and the controller.
 
-        Implements `dnslb.ports.Deliver`.
+        Implements `dnslb.ports.DeliverReport`.
         """
         self._share_report(report)
         self._certificates.add_report(report, self._settings.agents)

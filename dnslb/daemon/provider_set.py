@@ -112,7 +112,7 @@ class ProviderSet:
                 nursery.start_soon(bundle.aclose)
 
     def effective_config(self, running_config: Config) -> Config:
-        """Return the startup configuration ``running_config``, updated with the providers that are open
+        """Return ``running_config``, updated with the providers that are open
         now.
         """
         return (

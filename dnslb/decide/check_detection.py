@@ -141,7 +141,7 @@ class CheckDetector:
         """Auto-detect health checks from the agents' current reports, and record problems in
         ``problems``.
 
-        ``evaluated_names`` names the load balancers whose health may have changed.
+        ``evaluated_names`` has the load balancers whose health may have changed.
         """
         if not self._configured_names:
             return

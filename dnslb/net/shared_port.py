@@ -72,7 +72,7 @@ class SharedPort:
     ) -> None:
         if not other_first_bytes or set(other_first_bytes) & {*HTTP_FIRST_BYTES, *TLS_FIRST_BYTE}:
             raise ValueError(
-                "others_first must not be empty, or contain a byte that starts HTTP or TLS"
+                "other_first_bytes must not be empty, or contain a byte that starts HTTP or TLS"
             )
         self._serve_http = serve_http
         self._serve_other = serve_other

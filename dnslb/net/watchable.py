@@ -1,4 +1,4 @@
-"""An observable value whose changes tasks can wait for. Implements `dnslb.ports.Watched`.
+"""An observable value whose changes tasks can wait for. Implements `dnslb.ports.Observable`.
 
 It is not a queue: a waiting task sees only the latest value when it runs.
 """

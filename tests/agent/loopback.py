@@ -47,7 +47,7 @@ async def serve(
     handler: Callable[[trio.SSLStream[trio.SocketStream], int], Awaitable[None]],
     tls: ssl.TLSVersion | None = None,
 ) -> str:
-    """Run a TLS server that requests a client certificate, and passes each stream to ``handler``."""
+    """Run a TLS server that requests a client certificate; each stream goes to ``handler``."""
     context = server_context(files)
     if tls is not None:
         context.maximum_version = tls

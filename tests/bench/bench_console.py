@@ -302,7 +302,7 @@ def time_key_press(screen: TerminalProcess, key: bytes) -> tuple[float, float]:
 def main(
     start_rounds: int, seconds: float, flipped_name_counts: Sequence[int] = (50, 500, 0)
 ) -> None:
-    """Run the benchmark. ``flipped_name_counts`` is the number of names whose endpoints change state."""
+    """Run the benchmark. ``flipped_name_counts`` has the numbers of names that change state."""
     with tempfile.TemporaryDirectory() as directory:
         path = f"{directory}/here.sock"
         environ = {

@@ -21,7 +21,7 @@ from tests.bench.side_by_side.command import positive_int, run_round
 from tests.bench.side_by_side.endpoints import CLOSED_LISTENER, UNREACHABLE_HOST
 from tests.bench.side_by_side.figures import Measurements, as_text, rows
 from tests.bench.side_by_side.network import NetworkNamespace, NetworkSetupError
-from tests.bench.side_by_side.programs import Baseline, Dnslb, Program, Site
+from tests.bench.side_by_side.programs import BareChecker, Dnslb, Program, Site
 
 ROUNDS = 5
 SHOWN_ROW_PREFIXES = ("closed listener", "silent host", "answers that lack")
@@ -45,7 +45,7 @@ def main() -> None:
     except NetworkSetupError as error:
         print(f"silent hosts are left out: {error}")
     figures: dict[type[Program], Measurements] = {
-        program: Measurements() for program in (Baseline, Dnslb, FasterDnslb)
+        program: Measurements() for program in (BareChecker, Dnslb, FasterDnslb)
     }
     for seed in range(rounds):
         run_round(figures, 1, kinds * ROUNDS, network, seed)

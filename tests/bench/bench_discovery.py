@@ -3,9 +3,9 @@
     python tests/bench/bench_discovery.py [--seconds S]
 
 An SRV record has several targets, each with many addresses. dnslb rejects them as too many, but
-queries again whenever their TTL of 5 s expires. ``run_baseline`` fetches the same responses as often,
-without parsing them. The figure is the longest iteration of the event loop, whose CPU time is the
-same on a busy machine. Goal: 50 ms. The name server is on loopback.
+queries again whenever their TTL of 5 s expires. ``run_baseline`` fetches the same responses as
+often, without parsing them. The figure is the longest iteration of the event loop, whose CPU time
+is the same on a busy machine. Goal: 50 ms. The name server is on loopback.
 """
 
 from __future__ import annotations

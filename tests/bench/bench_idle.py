@@ -34,7 +34,8 @@ from tests.bench.side_by_side.command import (
 from tests.bench.side_by_side.endpoints import CLOSED_LISTENER
 from tests.bench.side_by_side.figures import as_text
 from tests.bench.side_by_side.programs import (
-    BareChecker, CheckTask,
+    BareChecker,
+    CheckTask,
     Cluster,
     Dnslb,
     PowerDns,

@@ -43,7 +43,7 @@ def address(prefix: str, index: int) -> str:
 
 
 def create_nodes(kube: Namespace, nodes: Nodes, total: int, selected_count: int) -> None:
-    """Create the nodes; the selected ones are the first ``selected_count`` and have the label edge."""
+    """Create the nodes; the first ``selected_count`` have the label edge."""
 
     def create(index: int) -> None:
         labels = {f"feature.example.org/label-{i}": "true" for i in range(20)}

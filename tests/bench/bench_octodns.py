@@ -118,7 +118,8 @@ def main() -> None:
         for operation, (baseline_ms, dnslb_ms) in rows.items():
             label = f"{size} records: {operation}"
             print(
-                f"{label:34} {baseline_ms:7.0f} ms {dnslb_ms:7.0f} ms  {dnslb_ms / baseline_ms:5.1f}"
+                f"{label:34} {baseline_ms:7.0f} ms {dnslb_ms:7.0f} ms  "
+                f"{dnslb_ms / baseline_ms:5.1f}"
             )
         peak_rss_mb = resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss / 1024
         print(f"{size} records: largest process so far, named included: {peak_rss_mb:.0f} MB")

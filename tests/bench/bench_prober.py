@@ -2,12 +2,12 @@
 
     python tests/bench/bench_prober.py [--http|--held] [--seconds S] [--interval S] [--rates R ...]
 
-``trio_baseline`` is one task that connects, waits until writable and closes, sequentially at the given rate;
-with ``--http`` it also sends a request and reads the response. ``task`` starts a task with a
-timeout for each check. ``epoll`` makes the same calls concurrently without trio, which is nearly
-all kernel time. ``prober`` is dnslb's, with one endpoint per check (rate × interval of them),
-including state, votes and reports. Costs are this process's CPU time per check, including the
-kernel. ``gap`` is the time between two checks of one endpoint, as a multiple of its interval.
+``trio_baseline`` is one task that connects, waits until writable and closes, sequentially at the
+given rate; with ``--http`` it also sends a request and reads the response. ``task`` starts a task
+with a timeout for each check. ``epoll`` makes the same calls concurrently without trio, which is
+nearly all kernel time. ``prober`` is dnslb's, with one endpoint per check (rate × interval of
+them), including state, votes and reports. Costs are this process's CPU time per check, including
+the kernel. ``gap`` is the time between two checks of one endpoint, as a multiple of its interval.
 Targets are on loopback, served by a separate process. With ``--http`` it closes each connection.
 With ``--held`` it keeps them open, and each endpoint has its own address, so the prober keeps an
 idle connection to each. The last figures are the cost of idle connections, and of losing all of
@@ -225,7 +225,7 @@ def endpoints(
     *,
     distinct_hosts: bool = False,
 ) -> MonitorList:
-    """Return ``count`` monitors of one listener; with ``distinct_hosts``, each has its own address."""
+    """Return ``count`` monitors of one listener, at different addresses if ``distinct_hosts``."""
     hosts = (
         f"127.1.{n // 250}.{n % 250 + 1}" if distinct_hosts else "127.0.0.1" for n in range(count)
     )

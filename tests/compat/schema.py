@@ -188,11 +188,11 @@ def _field_of_array(fact: str) -> tuple[str, str]:
     return field_path.rpartition("[")[0], field
 
 
-NAMES = sorted({*FORMATS, *JSON_OBJECTS})
+FORMAT_NAMES = sorted({*FORMATS, *JSON_OBJECTS})
 
 if __name__ == "__main__":
     DIRECTORY.mkdir(exist_ok=True)
-    for name in NAMES:
+    for name in FORMAT_NAMES:
         old_facts, new_facts = published_facts(name), current_facts(name)
         if problems := breaking_changes(old_facts, new_facts):
             raise SystemExit("\n".join([f"the format {name} is no longer compatible:", *problems]))

@@ -10,7 +10,7 @@ import pytest
 from msgspec import inspect
 
 from tests.compat.schema import (
-    NAMES,
+    FORMAT_NAMES,
     breaking_changes,
     current_facts,
     published_facts,
@@ -35,13 +35,13 @@ EXTERNAL_FORMATS = (
 )
 
 
-@pytest.mark.parametrize("name", NAMES)
+@pytest.mark.parametrize("name", FORMAT_NAMES)
 def test_published_names_types_and_defaults_are_unchanged(name: str) -> None:
     assert published_facts(name)
     assert breaking_changes(published_facts(name), current_facts(name)) == []
 
 
-@pytest.mark.parametrize("name", NAMES)
+@pytest.mark.parametrize("name", FORMAT_NAMES)
 def test_new_fields_are_recorded(name: str) -> None:
     new_facts = sorted(current_facts(name) - published_facts(name))
     assert new_facts == [], "record them with: python -m tests.compat.schema"
@@ -49,7 +49,7 @@ def test_new_fields_are_recorded(name: str) -> None:
 
 def test_every_struct_belongs_to_a_frozen_format() -> None:
     seen_types: set[type] = set()
-    for name in NAMES:
+    for name in FORMAT_NAMES:
         current_facts(name, seen_types)
     covered_classes = {
         f"{base.__module__}.{base.__name__}" for kind in seen_types for base in kind.__mro__

@@ -120,8 +120,9 @@ class ControllerSim:
     """A controller with in-memory DNS, store and agents.
 
     - ``records``: the content of DNS, as (name, type) → (ttl, values).
-    - ``write_failures``, ``read_failures``, ``fence_failures``, ``marker_failures``, ``commit_errors``: the errors
-      that the next such operations return. ``uncertain``: whether a commit's outcome is in doubt.
+    - ``write_failures``, ``read_failures``, ``fence_failures``, ``marker_failures``,
+      ``commit_errors``: the errors that the next such operations return. ``uncertain``: whether a
+      commit's outcome is in doubt.
     - ``serial_decreased``: the serial has decreased until the next write, as can happen with a zone
       file.
     - ``lookup_error``: the error for every zone lookup, until it is set to None.
@@ -336,7 +337,7 @@ class ControllerSim:
         self._read_error = sentence
 
     def refuse_writes(self, failure: Failure | None) -> None:
-        """Fail every write with this error, counted in ``refused_writes``, until called with None."""
+        """Fail all writes with this error (see ``refused_writes``) until called with None."""
         self._write_failure = failure
 
     def lose_responses(self, landed: bool, count: int = 1) -> None:

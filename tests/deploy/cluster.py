@@ -34,8 +34,10 @@ RETRY_PATTERN = re.compile(f"{RETRYABLE_ERROR.pattern}|after an event loop stall
 class Cluster:
     """The objects of one namespace, and their pods.
 
-    ``pods`` are the workload's, by name. ``runs_pods`` is whether they are started; a command in a pod
-    that is not started always succeeds. ``persistent_dirs`` has the volumes of earlier members, by name.
+    ``pods`` are the workload's, by name. ``runs_pods`` is whether they are started; a command in a
+    pod that is not started always succeeds. ``persistent_dirs`` has the volumes of earlier members,
+    by
+    name.
     """
 
     def __init__(

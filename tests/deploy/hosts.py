@@ -175,7 +175,9 @@ class Host:
             "group": "root:x:0:\nkim:x:1001:\n",
             "nsswitch.conf": "passwd: files systemd\ngroup: files systemd\nhosts: files\n",
             "hosts": "".join(f"{address} {name}\n" for name, address in hosts.items()),
-            "systemd/system.conf": f"[Manager]\nDefaultEnvironment=LD_LIBRARY_PATH={PYTHON_DIR}/lib\n",
+            "systemd/system.conf": (
+                f"[Manager]\nDefaultEnvironment=LD_LIBRARY_PATH={PYTHON_DIR}/lib\n"
+            ),
         }.items():
             (self.files / "etc" / path).write_text(text)
         for path in ("alternatives", "ld.so.cache"):

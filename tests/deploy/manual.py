@@ -10,7 +10,7 @@ from tests.tidy import ROOT
 
 
 def assert_manual_is_installed(prefix: Path, *dnslb_command: str | Path) -> None:
-    """Assert that every file is below ``prefix``, and that the command ``dnslb_command`` finds them."""
+    """Assert that every file is below ``prefix``, and that ``dnslb_command`` finds them."""
     doc_dir = prefix / "share/doc/dnslb"
     sources = (ROOT / "README.md", ROOT / "LICENSE", *(ROOT / "docs").rglob("*"))
     names = [path.relative_to(ROOT) for path in sources if "__pycache__" not in path.parts]

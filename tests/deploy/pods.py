@@ -31,8 +31,8 @@ Files = Mapping[str, bytes]
 class RunningPod:
     """A running pod and its volumes.
 
-    ``secrets`` has each Secret's files. ``extra_files`` is what a kubelet mounts implicitly. ``names``
-    stands for the cluster's DNS. ``persistent_dirs`` has existing volumes, by mount path.
+    ``secrets`` has each Secret's files. ``extra_files`` is what a kubelet mounts implicitly.
+    ``names`` stands for the cluster's DNS. ``persistent_dirs`` has existing volumes, by mount path.
     """
 
     def __init__(

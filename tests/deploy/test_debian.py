@@ -33,7 +33,8 @@ for address in {A} {B}; do
     systemd-run --unit web-$address /usr/bin/python3 -m http.server 80 --bind $address
 done
 """
-ASSUME_ROLE_RESPONSE = """<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult><Credentials>
+ASSUME_ROLE_RESPONSE = """\
+<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult><Credentials>
 <AccessKeyId>ASIAROLE</AccessKeyId><SecretAccessKey>role-secret</SecretAccessKey>
 <SessionToken>role-token</SessionToken><Expiration>2100-01-01T00:00:00Z</Expiration>
 </Credentials></AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>"""

@@ -105,7 +105,7 @@ class Daemon:
 
 @contextmanager
 def running_daemon(path: Path, status: Status, **options: object) -> Iterator[Daemon]:
-    """Run a `Daemon`. ``options`` goes to `FakeOperations`, except ``info`` and ``round_trip_s``."""
+    """Run a `Daemon`. `FakeOperations` gets ``options``, except ``info`` and ``round_trip_s``."""
     info = options.pop("info", INSTANCE_INFO)
     assert isinstance(info, InstanceInfo)
     round_trip_s: Any = options.pop("round_trip_s", no_round_trip)

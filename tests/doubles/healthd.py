@@ -22,7 +22,7 @@ BLANK_STATUS = {"IP": "", "Port": 0, "Healthy": False, "Message": "", "DidChange
 
 
 class GoHealthd:
-    """The healthd double. It announces ``monitors``; ``posts_by_agent`` has each agent's posts, oldest
+    """A healthd that announces ``monitors``; ``posts_by_agent`` has each agent's posts, oldest
     first.
     """
 

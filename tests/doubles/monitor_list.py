@@ -16,8 +16,8 @@ from dnslb.net.watchable import Watchable
 class MemoryListStore:
     """An in-memory store for the monitor list.
 
-    The next calls raise ``errors``, and take ``prepare_delay_s`` or ``send_s``. ``sent_lists`` has every list
-    that was written, and ``started_count`` counts the writes that were started.
+    The next calls raise ``errors``, and take ``prepare_delay_s`` or ``send_s``. ``sent_lists`` has
+    every list that was written, and ``started_count`` counts the writes that were started.
     """
 
     stored_list: Watchable[MonitorList | None] = field(default_factory=lambda: Watchable(None))

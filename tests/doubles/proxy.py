@@ -1,8 +1,8 @@
 """A TCP proxy that forwards, delays, stalls, returns false responses or refuses connections.
 
 It runs in the test's trio loop. ``mode`` sets its behaviour from then on: "pass" forwards; "hold"
-accepts bytes and never forwards them; "lie" responds to the next request from `BOGUS_RESPONSES` and closes the
-connection; "refuse" stops listening and closes open connections.
+accepts bytes and never forwards them; "lie" responds to the next request from `BOGUS_RESPONSES` and
+closes the connection; "refuse" stops listening and closes open connections.
 """
 
 from __future__ import annotations

@@ -176,7 +176,8 @@ class AlertOracle:
             raise Violation("false-alarm", _describe(false_alerts))
         for problem in self.unreported_problems(alerts):
             description = _DESCRIPTIONS[problem.problem].format(problem.value)
-            text = f"{problem.copy.key} {description}, and no {problem.severities[-1]} alert reports it"
+            severity = problem.severities[-1]
+            text = f"{problem.copy.key} {description}, and no {severity} alert reports it"
             raise Violation("silent", f"{text} (critical alerts: {_describe(critical_alerts)})")
 
     def unreported_problems(self, alerts: Sequence[Alert]) -> list[OverdueProblem]:

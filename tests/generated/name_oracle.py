@@ -51,7 +51,7 @@ class NameOracle:
     # -------------------------------------------------------------------- what the steps report
 
     def on_undeclaring(self, removed_lbs: Collection[Balancer], remaining_count: int) -> None:
-        """Take over the names that are about to disappear from a table that keeps ``remaining_count``."""
+        """Take over the names that are about to leave a table that keeps ``remaining_count``."""
         oracle, now = self._oracle, self._truth.now()
         for key, copy in self._truth.copies.items():
             if any(copy.balancer is balancer for balancer in removed_lbs):

@@ -352,7 +352,8 @@ class Oracle:
             elif value in self.truth.faults[copy.provider].refused_values:
                 continue  # Row: "the provider refuses the withdrawal itself, or every replacement".
             elif now > self._deadline(copy, rule, value, since):
-                text = f"{copy.key} has {format_values(published_values)} instead of {format_values(bounds.ideal_values)}"
+                ideal_text = format_values(bounds.ideal_values)
+                text = f"{copy.key} has {format_values(published_values)} instead of {ideal_text}"
                 self.late_violations.append(
                     Violation(rule, f"{text}, with no obstacle to changing {value}")
                 )

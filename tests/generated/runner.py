@@ -104,7 +104,8 @@ class ScenarioRunner:
         self, fqdn: str, provider: Provider, old_values: set[str], new_values: set[str]
     ) -> None:
         copy = self.truth.copies.get((fqdn, provider))
-        change = f"{copy.key if copy else fqdn} {format_values(old_values)} -> {format_values(new_values)}"
+        subject = copy.key if copy else fqdn
+        change = f"{subject} {format_values(old_values)} -> {format_values(new_values)}"
         self.log(f"DNS: {change}")
         # The caller is a double, in one of dnslb's tasks, which must not see the exception.
         try:

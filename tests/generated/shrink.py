@@ -11,7 +11,7 @@ from tests.generated.scenario import Name, Scenario
 def shrink(
     scenario: Scenario, still_fails: Callable[[Scenario], bool], runs_max: int = 120
 ) -> Scenario:
-    """Try simpler scenarios, at most ``runs_max``, and return the simplest that still ``still_fails``."""
+    """Try simpler scenarios, at most ``runs_max``, and return the simplest that ``still_fails``."""
     tried_scenarios = {scenario}
     for simplify in (_fewer_names, _fewer_steps, _default_settings, _fewer_servers) * 2:
         position = 0

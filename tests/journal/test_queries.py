@@ -47,7 +47,7 @@ HEALTHY_ADDRESSES = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
 
 
 def start_sim(directory, previous_sim: ControllerSim | None = None) -> ControllerSim:
-    """A daemon with three endpoints in DNS; ``previous_sim``: it is started again ten minutes later."""
+    """A daemon with three endpoints in DNS; it starts ten minutes after ``previous_sim``."""
     sim = ControllerSim(settings(balancer(NAME, *HEALTHY_ADDRESSES)))
     if previous_sim is not None:
         sim.now, sim.state, sim.records = (
@@ -72,7 +72,7 @@ def availability(
 def queries_of(
     directory: Path, member: str, *peers: str, unreachable_peer: str = ""
 ) -> HistoryQueries:
-    """Return the history queries of ``member``, which can reach ``peers`` but not ``unreachable_peer``."""
+    """Return the queries of ``member``, which reaches ``peers`` but not ``unreachable_peer``."""
 
     async def query_peers(path, parameters) -> MemberResponses:
         responses = {

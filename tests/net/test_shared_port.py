@@ -192,7 +192,7 @@ async def test_a_fault_of_the_other_protocol_is_not_swallowed(autojump_clock: Mo
 @pytest.mark.parametrize("first_byte", [b"", b"\0G", b"\0\x16"])
 def test_other_protocol_first_byte_must_differ_from_http(first_byte: bytes) -> None:
     httpd = HttpServerHarness()
-    with pytest.raises(ValueError, match="others_first"):
+    with pytest.raises(ValueError, match="other_first_bytes"):
         SharedPort(
             serve_http=httpd.server.serve_stream,
             serve_other=httpd.server.serve_stream,

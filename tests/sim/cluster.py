@@ -87,8 +87,8 @@ class Node:
 class NetworkState:
     """The network's state.
 
-    ``cut_pairs`` has the pairs (from, to) whose messages are dropped. Their streams eventually close,
-    except for the partition in ``stays``.
+    ``cut_pairs`` has the pairs (from, to) whose messages are dropped. Their streams eventually
+    close, except for the partition in ``stays``.
     """
 
     cut_pairs: set[tuple[str, str]] = field(default_factory=set)

@@ -28,9 +28,9 @@ class InvariantViolated(AssertionError):
 class Oracle:
     """Checks the invariants.
 
-    ``committed_entries`` maps each index to the (term, command) first committed there, and the term of that
-    commit. ``entries`` maps every (index, term) that any log held to its command and preceding
-    term.
+    ``committed_entries`` maps each index to the (term, command) first committed there, and the term
+    of that commit. ``entries`` maps every (index, term) that any log held to its command and
+    preceding term.
     """
 
     def __init__(self) -> None:

@@ -20,7 +20,7 @@ AUTODNS = CallLimits((RateLimit(3, 1.0),))
 
 
 def simulate(sim, seconds, *, failures_every_s=None, fault_at=FAULT_AT, background_task=None):
-    """Run ``sim``, and the task ``background_task``. An endpoint fails at ``fault_at``, and then at the
+    """Run ``sim`` and ``background_task``. An endpoint fails at ``fault_at``, and then at the
     given interval."""
 
     async def main():

@@ -36,8 +36,10 @@ def key(name: str = "www", rtype: str = "A") -> RRsetKey:
 class Servers(DnsQueryClient):
     """In-memory name servers, each with a response per key or one for all queries.
 
-    ``query_counts`` counts each server's queries, except those for the serial. ``delay_s`` is a server's
-    response time. With ``fails_for_all``, the ``fixed_responses`` response also applies to other zones.
+    ``query_counts`` counts each server's queries, except those for the serial. ``delay_s`` is a
+    server's response time. With ``fails_for_all``, ``fixed_responses`` also applies to
+    other
+    zones.
     """
 
     def __init__(self, *servers: NameServer) -> None:

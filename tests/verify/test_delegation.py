@@ -35,8 +35,8 @@ def rrsig(days: int) -> str:
 class FakeDelegation:
     """A zone's delegation.
 
-    ``parent_records`` is the response of the servers of org. ``foreign_ips`` has the addresses that 10.0.0.9
-    returns, and ``resolved_ips`` those that the local resolver finds.
+    ``parent_records`` is the response of the servers of org. ``foreign_ips`` has the addresses that
+    10.0.0.9 returns, and ``resolved_ips`` those that the local resolver finds.
     """
 
     def __init__(self, *parent_records: str) -> None:

@@ -137,7 +137,7 @@ class CanaryServers:
         return [observation.to_json() for observation in self._observations]
 
     def _server_ahead_of(self, laggard: _Observation) -> _Observation | None:
-        """Return a server that has the change in a newer version of the zone than ``laggard`` has."""
+        """Return a server that has the change in a newer zone version than ``laggard`` has."""
         for observation in self._observations:
             if observation.took_s is None or observation.serial is None or laggard.serial is None:
                 continue

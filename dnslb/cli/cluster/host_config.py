@@ -169,7 +169,8 @@ def override_settings(text: str, overrides: Settings, omit_keys: Sequence[str] =
     """Return the configuration ``text`` with the settings ``overrides`` at the top, replacing old
     values.
 
-    The keys in ``omit_keys`` are removed. Raises `DnslbError` if the text cannot be rewritten safely.
+    The keys in ``omit_keys`` are removed. Raises `DnslbError` if the text cannot be rewritten
+    safely.
     """
     removed_keys = ("raft-bootstrap", *omit_keys)
     lines = text.splitlines(keepends=True)

@@ -45,7 +45,7 @@ def candidates(words: Sequence[str]) -> list[str]:
 
 
 def _completions(prior_words: Sequence[str], word: str) -> Mapping[str, str]:
-    """Return everything that may follow the words ``prior_words``, with descriptions."""
+    """Return everything that may follow ``prior_words``, with descriptions."""
     if not word.startswith("-"):
         if not prior_words:
             return {page.name.split()[0]: page.summary for page in top_level_pages()}

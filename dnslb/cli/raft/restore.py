@@ -28,8 +28,9 @@ SNAPSHOT_BYTES_MAX = 256 << 20
 def restore_snapshot(config: Config, path: Path, read_marker_epoch: Callable[[], int]) -> int:
     """Create a single-member cluster from the snapshot at ``path``, and return the exit code.
 
-    ``read_marker_epoch`` returns the highest epoch in our ownership markers, which the new epoch must
-    exceed. Raises `DnslbError` if the snapshot is unusable or this host already has Raft state.
+    ``read_marker_epoch`` returns the highest epoch in our ownership markers, which the new epoch
+    must exceed. Raises `DnslbError` if the snapshot is unusable or this host already has Raft
+    state.
     """
     assert config.raft is not None
     directory = config.raft.directory

@@ -58,7 +58,7 @@ async def read_marker(fence: Fence, zone: str) -> MarkerReadResult:
 async def adopt_marker(
     config: Config, zone: str, marker: MarkerReadResult, bundle: ProviderBundle
 ) -> None:
-    """Replace the zone's current ownership marker, ``marker``, with one that any instance with our
+    """Replace the zone's current ownership ``marker`` with one that any instance with our
     owner id can claim.
     """
     assert isinstance(marker, FencingToken)
@@ -69,7 +69,7 @@ async def adopt_marker(
 async def remove_marker(
     config: Config, zone: str, marker: MarkerReadResult, bundle: ProviderBundle
 ) -> None:
-    """Remove a zone's marker, unless it has changed since it was ``marker`` to the operator."""
+    """Remove a zone's marker, unless it has changed since the operator saw ``marker``."""
     fence = require_fence(config, bundle)
     if isinstance(marker, FencingToken):
         await fence.reset(zone, only=marker)

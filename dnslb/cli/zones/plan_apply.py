@@ -162,7 +162,7 @@ async def fetch_leader_changes(
 
 
 async def apply_plan(config: Config, expected_id: str) -> tuple[NetChange, ...] | None:
-    """Have the leader apply the plan with the ID ``expected_id``, and return None once DNS matches it.
+    """Have the leader apply the plan ``expected_id``, and return None once DNS matches it.
 
     If the leader's plan differs, change nothing and return the leader's changes. Raises
     `DnslbError` if the plan cannot be applied.

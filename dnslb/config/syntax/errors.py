@@ -260,7 +260,7 @@ class Origin(Protocol):
     """The source of a configuration value, used to give errors a location."""
 
     def where(self, *subpath: str | int) -> str:
-        """Return the location of the value, or of the key or list index ``subpath`` it."""
+        """Return the location of the value, or of the key or list index at ``subpath`` below it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -38,7 +38,7 @@ class SettingValues:
     """The provider table that these values belong to, if there are several providers."""
 
     def for_table(self, table: FromFile, shared_flags: Collection[str]) -> SettingValues:
-        """Return a copy with only the ``shared_flags`` settings, as the base for a provider ``table``."""
+        """Return a copy with only ``shared_flags``, as the base for a provider ``table``."""
         return SettingValues(
             {name: origin for name, origin in self.origins.items() if name in shared_flags},
             self.invalid & set(shared_flags),

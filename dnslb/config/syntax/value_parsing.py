@@ -157,7 +157,7 @@ def _read_env_secret(name: str, environ: Mapping[str, str]) -> str:
 
 
 def read_named_file(path: str | Path, bytes_max: int, description: str) -> bytes:
-    """Read a file that a setting names; raise `InvalidValue` about ``description`` if that fails."""
+    """Read a file that a setting names; raise `InvalidValue` about ``description`` on failure."""
     try:
         return read_file(path, bytes_max)
     except (OSError, ValueError) as error:

@@ -156,7 +156,7 @@ class LoadBalancerReader:
     def read_template(
         self, domain: str, table: dict[str, object], origin: FromFile, errors_before: int
     ) -> tuple[LoadBalancer, ...]:
-        """Return a ``[discover]`` table's templates; the errors after ``errors_before`` are its own."""
+        """Return a ``[discover]`` table's templates; errors after ``errors_before`` are its own."""
         lb_count = len(self.loadbalancers)
         self._add(f"*.{domain}", table, origin, origin, errors_before)
         return tuple(replace(lb, table=table_key(lb)) for lb in self.loadbalancers[lb_count:])
@@ -195,11 +195,10 @@ class LoadBalancerReader:
             self._isolate_errors(names, errors_before)
 
     def _isolate_errors(self, names: Sequence[str], prior_errors: int) -> None:
-        """If ``isolates_errors`` is set, keep errors in the load balancer just parsed from failing the
-        whole configuration: mark only that load balancer as faulty.
+        """If ``isolates_errors``, let errors fail only the load balancer that was just parsed.
 
-        ``prior_errors`` is the number of errors before it was parsed. ``names`` has the load balancer's
-        name at each provider.
+        ``prior_errors`` is the number of errors before it was parsed. ``names`` has the load
+        balancer's name at each provider.
         """
         if not self.isolates_errors or not (errors := self.findings.pop_errors_after(prior_errors)):
             return

@@ -602,7 +602,8 @@ _DEFAULT_HINT = " or, as the default for all names, above the first table"
 def unknown_key_hint(key: str, known_keys: Iterable[str]) -> str:
     """Return a hint to append to the error for an unknown key, or "".
 
-    The hint names the table that the key belongs in, the guide for it, or a similar ``known_keys`` key.
+    The hint names the table that the key belongs in, the guide for it, or a similar key in
+    ``known_keys``.
     """
     if hint := steering_hint(key):
         return hint

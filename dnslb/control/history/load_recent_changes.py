@@ -18,8 +18,8 @@ async def load_recent_changes(
 ) -> ChangeList:
     """Return the DNS changes applied in the last hour, according to the members' journals.
 
-    ``received_changes`` holds the changes that the previous leader reported. Raises `HistoryUnavailable` if
-    the journal cannot be read.
+    ``received_changes`` holds the changes that the previous leader reported. Raises
+    `HistoryUnavailable` if the journal cannot be read.
     """
     result = await history.changes(now_wall - ENDED_DISPLAY_S, received=received_changes)
     return applied_in_last_hour(result.value, now_wall)

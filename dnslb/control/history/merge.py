@@ -86,16 +86,16 @@ def _drop_reported_by_writer(
 def _is_already_covered(
     changes: Sequence[messages.Change], change: messages.Change, matched_ids: Collection[int]
 ) -> bool:
-    """Return whether the change ``change``, inferred from stored state, duplicates a change in
+    """Return whether ``change``, inferred from stored state, duplicates a change in
     ``changes``.
 
-    ``changes`` has the known changes of the same RRset. ``change`` is a duplicate if the RRset already
-    had the same resulting addresses at that time. It is also a duplicate if a change at about that
-    time started from the same addresses, because the leader can store one change and then write a
-    different one.
+    ``changes`` has the known changes of the same RRset. ``change`` is a duplicate if the RRset
+    already had the same resulting addresses at that time. It is also a duplicate if a change at
+    about that time started from the same addresses, because the leader can store one change and
+    then write a different one.
 
-    ``matched_ids`` has the Python `id` of each change inferred by the same member as ``change``; those are
-    never duplicates of it.
+    ``matched_ids`` has the Python `id` of each change inferred by the same member as ``change``;
+    those are never duplicates of it.
     """
     start = bisect_right(changes, _created_wall(change) - CLOCK_SKEW_S_MAX, key=_created_wall)
     end = bisect_right(changes, _created_wall(change) + CLOCK_SKEW_S_MAX, key=_created_wall)

@@ -115,7 +115,7 @@ class AlertLog:
         older_keys: Container[AlertKey],
         status: Status,
     ) -> None:
-        """Log that an alert has ended; ``older_keys`` has the alerts that it was last listed with."""
+        """Log that an alert has ended; ``older_keys`` has the alerts it was last listed with."""
         if self._is_stopping:
             return
         fields = _fields(alert, "resolved", context)

@@ -22,7 +22,7 @@ def find_successor(
 ) -> StatusAlert | None:
     """Return the alert that took over from an ended one, or None.
 
-    A successor began when the alert ended, so it is not among the ``older_keys`` alerts. It is either
+    A successor began when the alert ended, so it is not among ``older_keys``. It is either
     the alert's root cause, or about the same thing and at least as severe. ``lb`` is the load
     balancer that the ended alert was about, if any.
     """
@@ -47,8 +47,8 @@ def _topic(kind: str) -> str:
 def missing_evidence(alert: StatusAlert, context: Mapping[str, str], status: Status) -> str | None:
     """Explain why this status cannot tell whether an ended alert is still true, or return None.
 
-    The text follows "cannot be checked while". ``context`` has the alert's ``lb`` and ``address`` log
-    fields.
+    The text follows "cannot be checked while". ``context`` has the alert's ``lb`` and ``address``
+    log fields.
     """
     entry = entry_of(alert.kind)
     if alert.kind in (OUTAGE, Kind.DISAGREEMENT, Kind.POSSIBLY_DOWN) or (

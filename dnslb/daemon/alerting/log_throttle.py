@@ -3,7 +3,8 @@
 Each pass compares the active alerts with what was last logged about them. A line that a limit holds
 back is therefore delayed, not lost: a later pass finds the same difference, unless it has vanished.
 
-- A new or more severe alert is logged at once. A new `info` alert is logged only after `INFO_DELAY_S`.
+- A new or more severe alert is logged at once. A new `info` alert is logged only after
+  `INFO_DELAY_S`.
 - A resolved or less severe alert is also logged at once. If the alert is flapping, it must first
   stay that way for `STABLE_PERIOD_S`.
 - Changes of an alert's text are logged at growing intervals, since many texts contain a counter.

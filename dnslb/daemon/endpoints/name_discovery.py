@@ -130,7 +130,7 @@ class NameDiscovery:
 def _update_tasks(
     nursery: trio.Nursery, scopes: dict[_Follower, trio.CancelScope], needed: Iterable[_Follower]
 ) -> None:
-    """Start the ``needed`` followers that are not ``scopes``, and cancel all others."""
+    """Start the ``needed`` followers that are not in ``scopes``, and cancel all others."""
     followers = dict.fromkeys(needed)
     for follower in [follower for follower in scopes if follower not in followers]:
         scopes.pop(follower).cancel()

@@ -33,7 +33,7 @@ def covering_wildcard(host: str, names: Iterable[str]) -> str | None:
 
 
 class WildcardTest:
-    """Tests, at most every `RECHECK_INTERVAL_S`, whether ``wildcard`` is what answers for ``host``."""
+    """Tests, at most every `RECHECK_INTERVAL_S`, whether ``wildcard`` answers for ``host``."""
 
     def __init__(self, host: str, wildcard: str, resolver: Resolver, clock: Clock) -> None:
         self.wildcard = wildcard

@@ -230,7 +230,7 @@ def build_payload(
 
 
 def _with_links(text: str, base_url: str | None) -> str:
-    """Turn the references to the manual into links below the URL ``base_url``, if that is set."""
+    """Turn the references to the manual into links below ``base_url``, if that is set."""
     return _MANUAL_PAGE.sub(lambda page: f"{base_url}/{page[1]}", text) if base_url else text
 
 

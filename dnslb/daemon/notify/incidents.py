@@ -114,9 +114,9 @@ class IncidentLog:
         now: Now,
         is_ignored: Callable[[Key], bool] = lambda key: False,
     ) -> None:
-        """Update the incidents from all current ``problems``. Call this every `LOOK_S`.
+        """Update the incidents from all current ``problems``. Call this every `SAMPLE_S`.
 
-        A problem that it ``is_ignored`` keeps its incident open, but never opens or joins one.
+        A problem that matches ``is_ignored`` keeps its incident open, but never opens or joins one.
         """
         self._problems, self._updated_mono = problems, now.mono
         self._note_origins()
@@ -151,7 +151,7 @@ class IncidentLog:
     # -------------------------------------------------------------------------------- notifications
 
     def due_messages(self, now: Now, remind_s: float | None = None) -> Iterator[Notification]:
-        """Yield the notifications that are due, until each is reported as `record_delivery`."""
+        """Yield the notifications that are due, until each is reported to `record_delivery`."""
         for incident in self._incidents.values():
             # A receiver may ignore the resolution of an incident that it does not know.
             if incident.unsent and (incident.problems or incident.severity == "critical"):

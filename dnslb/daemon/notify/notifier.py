@@ -73,9 +73,9 @@ class _Retry(NamedTuple):
 class AlertNotifier:
     """The background tasks that turn alerts into incidents, and deliver their notifications.
 
-    ``is_leader`` returns whether this instance holds the lease. ``own_store`` persists the incidents
-    that are local to this instance. ``make_delivery`` creates the sender; the default uses
-    `dnslb.daemon.notify.delivery`.
+    ``is_leader`` returns whether this instance holds the lease. ``own_store`` persists the
+    incidents that are local to this instance. ``make_delivery`` creates the sender; the default
+    uses `dnslb.daemon.notify.delivery`.
     """
 
     def __init__(
@@ -208,7 +208,7 @@ class AlertNotifier:
             return ()
 
     async def _save(self, store: Store, current_log: Callable[[], IncidentLog | None]) -> None:
-        """Store the incidents of the ``current_log`` log whenever they change."""
+        """Store the incidents of ``current_log`` whenever they change."""
         has_failed = False
         while True:
             if (incidents := current_log()) is None or incidents.incidents == incidents.stored:

@@ -161,7 +161,7 @@ def _without_summaries(status: Status, separate_zones: Mapping[str, str]) -> Seq
 def _with_roots(
     urgent_alerts: Sequence[StatusAlert], alerts: Sequence[StatusAlert]
 ) -> Iterator[tuple[StatusAlert, StatusAlert]]:
-    """Pair each of ``urgent_alerts`` with its root cause among ``alerts``, which may be the row itself."""
+    """Pair each of ``urgent_alerts`` with its root cause in ``alerts``, which may be itself."""
     roots = root_causes_by_subject(alerts)
     # A cause may have a cause of its own, as when an agent's member is cut off from the quorum.
     indirect_roots: Mapping[str, StatusAlert] = {

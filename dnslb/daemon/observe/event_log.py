@@ -27,8 +27,8 @@ log = logging.getLogger("dnslb.events")
 class EventLog:
     """An in-memory buffer of recent events for operators. Each event is also written to the log.
 
-    The buffer is lost on restart. Implements `dnslb.ports.Watched`; the revision counts all entries
-    ever appended, so that a reader can tell how many it missed.
+    The buffer is lost on restart. Implements `dnslb.ports.Observable`; the revision counts all
+    entries ever appended, so that a reader can tell how many it missed.
     """
 
     def __init__(self, entries_max: int = ENTRIES_MAX) -> None:

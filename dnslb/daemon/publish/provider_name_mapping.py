@@ -83,7 +83,7 @@ def with_name_mapping(bundle: ProviderBundle, provider: str) -> ProviderBundle:
 def _qualifier_for(requested_name: str) -> NameMapper:
     """Return a function that adds a provider's name to a plain DNS name.
 
-    The provider is the one that the name ``requested_name`` is qualified with. If it has none, names are
+    The provider is the one that ``requested_name`` is qualified with. If it has none, names are
     left unchanged.
     """
     provider = provider_in(requested_name)

@@ -16,8 +16,8 @@ class StatusPublishedRecords:
     """A view of the published records in the latest status. Implements
     `dnslb.ports.PublishedRecords`.
 
-    ``is_leader`` returns whether this instance is the leader. ``provider`` is the provider's name if
-    there are several.
+    ``is_leader`` returns whether this instance is the leader. ``provider`` is the provider's name
+    if there are several.
     """
 
     def __init__(

@@ -172,8 +172,8 @@ class WriteGate:
         """Return the cancel scope in which to send a write.
 
         The scope is cancelled when ``limit_s`` seconds have passed, when the lease is about to
-        expire, or when the lease is lost. Enter it right after `refusal_reason` has returned None, and
-        send immediately.
+        expire, or when the lease is lost. Enter it right after `refusal_reason` has returned None,
+        and send immediately.
         """
         lease = self._lease
         assert lease is not None

@@ -224,8 +224,7 @@ class ActiveConfiguration:
         self._last_inputs, self._names_to_activate, self.pending_digests = (), set(), None
 
     def refresh(self, stored_digests: ConfigDigests, *, can_store: bool) -> None:
-        """Compare the stored active configuration with this instance's, and set ``pending_digests`` to any
-        update.
+        """Set ``pending_digests`` to any update that the stored active configuration needs.
 
         The leader calls this before it plans DNS changes. ``can_store`` is false after a failed
         attempt to store an update. In that case the stored configuration stays active, and failover
@@ -285,7 +284,7 @@ class ActiveConfiguration:
         return lb.table if lb and lb.table and name not in digests.prints else name
 
     def allowed_part(self, diff: RRsetDifference) -> RRsetDifference:
-        """Return the RRset difference ``diff`` without the changes that need configuration approval.
+        """Return ``diff`` without the changes that need configuration approval.
 
         A change needs approval if it results only from this instance's configuration differing from
         the active one. If there is no such change, ``diff`` itself is returned.

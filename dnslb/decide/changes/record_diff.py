@@ -66,8 +66,8 @@ def earlier_possible_values(
 def owned_after_write(zone: str, stored_rrset: RRset, requested_ttl: int) -> OwnedRRset:
     """Return the ownership record for an RRset that dnslb has just written.
 
-    ``stored_rrset`` is the RRset as the provider accepted it, and ``requested_ttl`` is the TTL that the write
-    requested.
+    ``stored_rrset`` is the RRset as the provider accepted it, and ``requested_ttl`` is the TTL that
+    the write requested.
     """
     if stored_rrset.ttl == requested_ttl:
         return OwnedRRset(zone, stored_rrset.ttl, stored_rrset.values)

@@ -28,8 +28,8 @@ def can_delay_repair(d: RRsetDifference, held_addresses: AbstractSet[str]) -> bo
     """Return whether rewriting a drifted RRset is only a repair, which may be delayed.
 
     The write is urgent if the RRset is gone, if one of our own addresses must be withdrawn, or if
-    it adds an address that we had not published before the edit. ``held_addresses`` has the addresses that
-    the guard keeps in DNS anyway.
+    it adds an address that we had not published before the edit. ``held_addresses`` has the
+    addresses that the guard keeps in DNS anyway.
     """
     if d.existing is None or d.owned is None:
         return False

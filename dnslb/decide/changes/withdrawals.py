@@ -137,8 +137,8 @@ def apply_guard(
 ) -> Generator[None, None, KeptAddresses]:
     """Apply the withdrawal limit to the drafts, and return the addresses that exceed it.
 
-    ``other_withdrawals`` has the withdrawals of zones whose plans will be drafted again later. ``zones`` has
-    all zones, because the global limit is a fraction of all published addresses.
+    ``other_withdrawals`` has the withdrawals of zones whose plans will be drafted again later.
+    ``zones`` has all zones, because the global limit is a fraction of all published addresses.
     """
     kept_addresses: dict[RRsetKey, frozenset[str]] = {}
     if _skips_guard(inputs):

@@ -157,7 +157,7 @@ def _resolve_load_balancers(subject: str, context: CommandContext) -> list[str]:
 
 
 def _refuse_partial_name(name: str, known_names: Iterable[str]) -> None:
-    """Refuse the command if ``name`` is only the first labels of one of the ``known_names`` names."""
+    """Refuse the command if ``name`` is only the first labels of one of ``known_names``."""
     if full_name := min((lb for lb in known_names if lb.startswith(f"{name}.")), default=None):
         raise CommandRefused(f"this command requires the full name; did you mean {full_name}?")
 

@@ -248,8 +248,7 @@ class WithdrawalGuard:
             yield
 
     def is_already_decided(self, request: Withdrawal, settings: GuardSettings, now: Now) -> bool:
-        """Return whether each address in ``request`` is exempt, already held, or already counted in this
-        window.
+        """Return whether each address in ``request`` is exempt, held, or counted in this window.
 
         If so, `apply_limits` has nothing new to decide about this withdrawal.
         """

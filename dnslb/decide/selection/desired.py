@@ -186,7 +186,7 @@ def republish_withdrawn(lb: SelectionInput, desired: DesiredAddresses) -> Desire
 def _priorities_to_republish(
     lb: SelectionInput, withdrawn: Sequence[AddressCandidate], published_priorities: set[int]
 ) -> set[int]:
-    """Return the priorities to have in DNS during a total outage: normally those ``published_priorities``.
+    """Return the priorities to publish during a total outage: normally ``published_priorities``.
 
     If a better priority was withdrawn within `up-after` + `RECOVERY_GRACE_S` before the outage, the
     failover achieved nothing, and that priority replaces the standby. If no priority is in DNS,

@@ -76,8 +76,8 @@ class DiscoveredEndpoints:
     def on_commit_ended(self, ticket: int, failed_at: Now | None = None) -> bool:
         """Handle the end of a state commit, and return whether that commit came from `propose`.
 
-        ``failed_at`` is the current time if the commit failed, and otherwise None. A failed commit is
-        not repeated; the next discovery result is stored instead.
+        ``failed_at`` is the current time if the commit failed, and otherwise None. A failed commit
+        is not repeated; the next discovery result is stored instead.
         """
         if self._ticket != ticket:
             return False

@@ -206,7 +206,7 @@ class RecordMetadata:
         proxied_names: AbstractSet[str],
         owned: Mapping[RRsetKey, OwnedRRset],
     ) -> list[RRsetKey]:
-        """Remember which names of the ``rrsets`` RRsets are proxied; return the keys of those that
+        """Remember which names of ``rrsets`` are proxied; return the keys of those that
         changed.
 
         A name that dnslb manages stops counting as proxied only if its unproxied records include a

@@ -284,8 +284,8 @@ class WriteAheadState:
     def resolve_ownership(self, zone: str, owned_keys: AbstractSet[RRsetKey]) -> None:
         """Settle ownership after a zone's server, account or owner id has changed.
 
-        Of the RRsets that were owned before, those in ``owned_keys`` are owned again, and the others are
-        forgotten.
+        Of the RRsets that were owned before, those in ``owned_keys`` are owned again, and the
+        others are forgotten.
         """
         for key, owned_rrset in self._ownership_in_doubt.pop(zone, {}).items():
             if key in self._owned:

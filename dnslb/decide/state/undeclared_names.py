@@ -138,7 +138,7 @@ class UndeclaredNames:
         return changes
 
     def _recent(self, table: NameTable, changes: _Changes, now: Now) -> dict[str, Tombstone]:
-        """Return a table's tombstones that are within ``delete-after``, and are not ``changes``."""
+        """Return the tombstones of a table within ``delete-after`` and not in ``changes``."""
         return {
             name: tombstone
             for name, tombstone in self._tombstones.items()

@@ -251,8 +251,8 @@ def _limit_per_kind(
     """Return at most `_ALERTS_PER_KIND_MAX` alerts of each kind, plus one alert that counts the
     rest.
 
-    ``shown_keys`` has the kind and subject of the alerts that were listed last time. They take priority,
-    because an alert that leaves the list is logged as resolved. Notices come last.
+    ``shown_keys`` has the kind and subject of the alerts that were listed last time. They take
+    priority, because an alert that leaves the list is logged as resolved. Notices come last.
     """
     kinds: dict[str, list[StatusAlert]] = {}
     for alert in alerts:

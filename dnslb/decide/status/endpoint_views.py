@@ -195,7 +195,7 @@ def describe_state_change(verdict: Verdict, index: int, vote_details: VoteDetail
 
 
 def _describe_missing_majority(verdict: Verdict, quorum: int) -> str:
-    """Say why votes fall short of the ``quorum`` majority: a disagreement, or too few results."""
+    """Say why votes fall short of ``quorum``: a disagreement, or too few results."""
     if verdict.ups and verdict.downs:
         return f"the agents disagree ({verdict.ups} up, {verdict.downs} down; {quorum} must agree)"
     if not (results := verdict.ups or verdict.downs):

@@ -153,7 +153,7 @@ class BlockedFailoverAlerts:
 
 
 def _describe_unknown_alternative(view: LoadBalancerView, addresses: Collection[str]) -> str | None:
-    """Say why one of the ``addresses`` addresses does not count as healthy."""
+    """Say why one of ``addresses`` does not count as healthy."""
     for endpoint_view in view.endpoints:
         is_open = endpoint_view.verdict.state == "unknown" or endpoint_view.settles_wall is not None
         if is_open and endpoint_view.endpoint.address in addresses:

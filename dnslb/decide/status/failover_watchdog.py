@@ -129,7 +129,7 @@ class FailoverWatchdog:
         *,
         zones_changed: bool,
     ) -> Iterator[None]:
-        """Update ``blocked_failovers`` and ``possibly_down``; ``evaluated`` are the names with a new view."""
+        """Update ``blocked_failovers`` and ``possibly_down`` for the names in ``evaluated``."""
         settings, mono = context.settings, context.now.mono
         can_fail_over = settings.providers and settings.agents and not settings.dry_run
         if context.lease is None or not can_fail_over:
@@ -245,7 +245,7 @@ class FailoverWatchdog:
         return [BlockedFailover(lb.name, "name-server", stale)] if stale else []
 
     def _is_down_too_long(self, balancer: Balancer, since_mono: float | None, mono: float) -> bool:
-        """Return whether a name whose published addresses are down ``since_mono`` needs an alert."""
+        """Return whether a name whose addresses in DNS failed at ``since_mono`` needs an alert."""
         if since_mono is None or _has_all_down_alert(balancer):
             return False
         zone = self._zone_of(balancer.lb)

@@ -129,7 +129,7 @@ def _name_part_of_change(
 def prefix_with_overrides(
     overrides: Mapping[str, str], added: Sequence[str], withdrawn: Sequence[str], reason: str
 ) -> str:
-    """Prefix the reason ``reason`` with the overrides that caused a change, each listed once.
+    """Prefix ``reason`` with the overrides that caused a change, each listed once.
 
     ``overrides`` maps addresses to descriptions of their overrides. The text says which addresses
     an override applies to, unless it applies to all that change.

@@ -231,7 +231,7 @@ class SelectionText:
         return f"{none_text} ({unknown_count} of {len(candidates)} unknown)"
 
     def _describe_kept(self, kept_addresses: Collection[str], all_kept_text: str) -> str:
-        """Say which of the addresses in DNS stay there: ``all_kept_text`` if all do, and "" if none."""
+        """Say which addresses stay in DNS: ``all_kept_text`` if all do, and "" if none."""
         published, kept_addresses = self._lb.published or (), frozenset(kept_addresses)
         still_published = [address for address in published if address in kept_addresses]
         if len(still_published) == len(published):

@@ -152,8 +152,8 @@ class StatusBuilder:
     ) -> Generator[None, None, Status | None]:
         """Return a new status, or None if rate limiting defers it until `next_due`.
 
-        ``evaluated_names`` has the load balancers that may have changed in this pass, and ``actions`` the
-        pass's actions so far.
+        ``evaluated_names`` has the load balancers that may have changed in this pass, and
+        ``actions`` the pass's actions so far.
         """
         settings, operator, now = context.settings, self._store.operator, context.now
         self._evaluated_names.update(dict.fromkeys(evaluated_names))

@@ -129,7 +129,7 @@ class WriteLog:
             self._log.log("notice", f"zone {zone}: {notice}", now, plan=plan.id)
 
     def _describe_applied(self, zone: str, change: Change, healthy_when_sent: int | None) -> str:
-        """Describe a written change; ``healthy_when_sent`` addresses of its name were healthy at sending."""
+        """Describe a written change; ``healthy_when_sent`` counts its name's healthy addresses."""
         if change.renews and change.cause == "configuration":
             return f"zone {zone}: {TEST_WRITE_DONE}"
         if change.renews and change.cause == "drift":

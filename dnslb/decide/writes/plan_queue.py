@@ -26,9 +26,9 @@ class PlanQueue:
     """The zones that wait to be planned, with withdrawals first.
 
     A zone is queued (``queued``) after its records, its load balancers or the shared inputs have
-    changed. It may then have to wait until all its names are evaluated (``_incomplete_zones``), or until
-    the guard has seen all withdrawals of a mass failure (``_pending_withdrawals``). Queueing a zone
-    discards its unsent plan.
+    changed. It may then have to wait until all its names are evaluated (``_incomplete_zones``), or
+    until the guard has seen all withdrawals of a mass failure (``_pending_withdrawals``). Queueing
+    a zone discards its unsent plan.
     """
 
     def __init__(
@@ -121,8 +121,8 @@ class PlanQueue:
     ) -> list[str]:
         """Queue the zones that must be planned again, and return those to expedite.
 
-        ``cache_key`` has the inputs that all plans share. If it has changed, all unfinished zones are
-        queued.
+        ``cache_key`` has the inputs that all plans share. If it has changed, all unfinished zones
+        are queued.
         """
         changed_zones = {*self._zones.changed, *self.due_times.pop_due(inputs.now.mono)}
         for name in evaluated_names:

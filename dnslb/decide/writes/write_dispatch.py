@@ -153,8 +153,8 @@ class WriteDispatcher:
     ) -> Generator[None, None, list[Action]]:
         """Plan the zones that need it, and return the state commits and DNS writes to start.
 
-        ``evaluated_names`` names the load balancers that were just evaluated, and so may differ from DNS.
-        Nothing is planned or written for those that still await evaluation.
+        ``evaluated_names`` has the load balancers that were just evaluated, and so may differ from
+        DNS. Nothing is planned or written for those that still await evaluation.
         """
         lease, now = context.lease, context.now
         inputs, awaited_zones = self._queue_changed_zones(evaluated_names, context)

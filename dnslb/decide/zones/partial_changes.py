@@ -43,14 +43,14 @@ def reduce_changes(
 
 
 def _nonempty_parts(changes: Sequence[Change], allowed_addresses: Sequence[str]) -> list[Change]:
-    """Return ``changes`` with only the ``allowed_addresses`` additions; none if that empties an RRset."""
+    """Return ``changes`` adding only ``allowed_addresses``; none if that empties an RRset."""
     parts = [_with_additions(change, allowed_addresses) for change in changes]
     parts = [part for part in parts if part.added or part.withdrawn]
     return parts if all(part.after is None or part.after.values for part in parts) else []
 
 
 def _with_additions(change: Change, allowed_addresses: Sequence[str]) -> Change:
-    """Return ``change`` with only the ``allowed_addresses`` additions; a withdrawal also keeps its TTL."""
+    """Return ``change`` adding only ``allowed_addresses``; a withdrawal also keeps its TTL."""
     if change.after is None:
         return change
     omitted = set(change.added).difference(allowed_addresses)

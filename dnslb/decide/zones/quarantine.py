@@ -1,9 +1,9 @@
 """Chooses a zone's next write: failovers first, and changes that have failed apart from the others.
 
 A *unit* is the smallest change that can be written alone, normally one RRset's. Each pending unit
-is in a *lane*, given by whether it belongs to a failover and by its `_RiskLevel`. A write takes units
-from the first lane that has any due, so a failure never holds up a change that had no part in it
-(`safety.md` 3.17, 3.18). Two kinds of back-off apply:
+is in a *lane*, given by whether it belongs to a failover and by its `_RiskLevel`. A write takes
+units from the first lane that has any due, so a failure never holds up a change that had no part in
+it (`safety.md` 3.17, 3.18). Two kinds of back-off apply:
 
 - A unit waits before it repeats an attempt that has failed.
 - A lane waits after each failed write, until any write succeeds. The calls to a failing provider
@@ -191,7 +191,7 @@ class RefusalQuarantine:
     def select(
         self, now: Now, is_enough: IsEnough, batch_max: int, skipped_names: Collection[str] = ()
     ) -> list[Change]:
-        """Return the changes to send now, most urgent first, leaving out the ``skipped_names`` names.
+        """Return the changes to send now, most urgent first, leaving out ``skipped_names``.
 
         ``batch_max`` is the provider's; overdue changes add a tenth of it to a failover.
         """

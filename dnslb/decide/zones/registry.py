@@ -262,8 +262,8 @@ class ZoneRegistry:
     def invalidate(self, zones: Collection[str], is_clean_takeover: bool, mono: float) -> None:
         """Schedule a new ownership marker claim and a new read for each of ``zones``.
 
-        Call this after the leader, or a zone's server, account or owner id, has changed. ``is_clean_takeover``
-        means that no other instance had a write in flight.
+        Call this after the leader, or a zone's server, account or owner id, has changed.
+        ``is_clean_takeover`` means that no other instance had a write in flight.
         """
         self._writer_since_mono, self._is_clean_takeover = mono, is_clean_takeover
         self.changed.update(zones)

@@ -61,9 +61,9 @@ class UnconfirmedWrite(NamedTuple):
 class ZoneState:
     """The last known records of one zone, and the state of its reads, writes and marker.
 
-    A zone starts out ``is_stale``. Under each lease its ownership marker is claimed, it is read, and
-    then it may be written. A failed read or write makes it stale again. The whole zone backs off
-    after a failed claim or read, but only the affected changes after a failed write.
+    A zone starts with ``is_stale`` set. Under each lease its ownership marker is claimed, it is
+    read, and then it may be written. A failed read or write makes it stale again. The whole zone
+    backs off after a failed claim or read, but only the affected changes after a failed write.
 
     Reads and writes fail separately: a zone that can be read may still refuse writes. Only a
     successful write, or having nothing left to write, clears ``write_errors``.
@@ -354,7 +354,7 @@ class ZoneState:
             self.write_errors = None
 
     def _end_wildcards(self, written_names: list[str]) -> None:
-        """Forget the wildcards that no longer match, now that the ``written_names`` names exist."""
+        """Forget the wildcards that no longer match, now that ``written_names`` exist."""
         for name, wildcard in list(self.wildcards.items()):
             branch = wildcard.branch(plain_name(name))
             if any(is_within(written_name, branch) for written_name in written_names):

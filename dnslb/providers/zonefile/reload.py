@@ -131,7 +131,7 @@ class ReloadQueue:
         self.set_command(command)
 
     def set_command(self, command: ReloadCommand | None) -> None:
-        """Switch to another reload command. `reload_stale_zones` then runs it once for each zone."""
+        """Switch to another reload command. `reload_stale_zones` then runs it once per zone."""
         self.command = command
         self._reload_semaphore = trio.Semaphore(
             1 if command is None or command.reloads_all_zones else PARALLEL_RELOADS_MAX

@@ -97,7 +97,7 @@ class HandshakeLimiter:
         self._baseline_s = {key: s for key, s in self._baseline_s.items() if key in servers}
 
     async def admit(self, borrower: object, server: HostPort, timeout_s: float) -> AdmittedRequest:
-        """Wait until the limit admits another request. The caller must call `release` afterwards."""
+        """Wait until the limit admits another request. The caller must then call `release`."""
         await self._slots.acquire_on_behalf_of(borrower)
         return AdmittedRequest(server, mono_s(), timeout_s)
 

@@ -25,7 +25,13 @@ from pathlib import Path
 from typing import Any
 
 from tests.bench.side_by_side.baseline import add_baseline_option, with_baselines
-from tests.bench.side_by_side.endpoints import CLOSED_LISTENER, KILLED_PROCESS, UNREACHABLE_HOST, Endpoint, Server
+from tests.bench.side_by_side.endpoints import (
+    CLOSED_LISTENER,
+    KILLED_PROCESS,
+    UNREACHABLE_HOST,
+    Endpoint,
+    Server,
+)
 from tests.bench.side_by_side.figures import Measurements, as_markdown, as_text, rows
 from tests.bench.side_by_side.network import NetworkNamespace, NetworkSetupError
 from tests.bench.side_by_side.observer import Observer

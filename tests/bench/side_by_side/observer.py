@@ -63,8 +63,8 @@ class Counts:
 class Observer:
     """Observes one name at one program.
 
-    ``withdrawal_times_s`` and ``republish_times_s`` are the seconds until responses reflected a failure and a
-    recovery.
+    ``withdrawal_times_s`` and ``republish_times_s`` are the seconds until responses reflected a
+    failure and a recovery.
     """
 
     counts: Counts = field(default_factory=Counts)

@@ -27,7 +27,8 @@ def config(url: str) -> NotifyConfig:
 class HeartbeatHarness:
     """An instance and the heartbeat service that it calls.
 
-    ``is_responsive`` is whether the controller makes progress, and ``failure`` is the service's error.
+    ``is_responsive`` is whether the controller makes progress, and ``failure`` is the service's
+    error.
     """
 
     def __init__(self) -> None:

@@ -25,7 +25,7 @@ FROZEN_ZONE_FACTS = {"provider_error": "the zone is frozen", "is_refusal": True}
 
 
 class IncidentPoller:
-    """Polls once a second, as the daemon does, and delivers each message unless ``delivery_fails``."""
+    """Polls once a second, like the daemon, and delivers each message unless ``delivery_fails``."""
 
     def __init__(self, stored: Iterable[Incident] = ()) -> None:
         self.mono = 1000.0

@@ -22,7 +22,7 @@ OTHER_ZONE_COUNT = 5
 
 @dataclass
 class ZoneWorkerHarness:
-    """A running worker and the events that it emitted. ``other_workers`` are workers for other zones."""
+    """A running worker and the events that it emitted. ``other_workers`` serve other zones."""
 
     provider: ScriptedProvider
     gate: WriteGate
@@ -48,7 +48,7 @@ class ZoneWorkerHarness:
 async def zone_worker(
     provider: ScriptedProvider | None = None, **options: Any
 ) -> AsyncIterator[ZoneWorkerHarness]:
-    """Run a `ZoneWorkerHarness`. ``options`` has further arguments for the worker's dependencies."""
+    """Run a `ZoneWorkerHarness`. ``options`` has more arguments for the worker's dependencies."""
     provider = provider or ScriptedProvider()
     clock, pauses, events = FakeClock(), dict[str, Pause](), list[Event]()
     gate = WriteGate(clock, pauses=lambda: pauses)

@@ -120,7 +120,7 @@ def test_update_that_resumes_after_a_read_failure_is_not_reported_as_a_bug(zones
             causes.update(alert.sentence.rpartition(": ")[2] for alert in action.status.attention)
         return execute(action)
 
-    monkeypatch.setattr(sim, "_carry_out", record_causes)
+    monkeypatch.setattr(sim, "_execute", record_causes)
     sim.refuse_reads(None)
     sim.hold_commits = True
     sim.command("sync")

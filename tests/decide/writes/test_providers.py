@@ -28,7 +28,7 @@ INTERNAL = ProviderSettings("file", "internal", ("corp.example",), place="i")
 
 
 class MultiProviderSim(ControllerSim):
-    """A simulation with several providers. Requests about zones in ``hung_zones`` never complete."""
+    """A simulation with several providers. Requests for zones in ``hung_zones`` never complete."""
 
     hung_zones: tuple[str, ...] = ()
 

@@ -28,7 +28,7 @@ INCLUDE_BLOCKER = Blocker("its records are in an included file", "move them to t
 
 
 class BlockingSim(ControllerSim):
-    """A provider that reports ``blockers``, and refuses those names if ``refuses_writes`` is set."""
+    """A provider that reports ``blockers``, and refuses those names if ``refuses_writes``."""
 
     blockers: dict[str, Blocker]
     refuses_writes = True

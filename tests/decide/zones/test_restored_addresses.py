@@ -22,7 +22,7 @@ A, B, V6 = "192.0.2.1", "192.0.2.2", "2001:db8::1"
 
 
 class Provider(ControllerSim):
-    """A simulation that records its reads. Names in ``proxied_names`` are behind the provider's proxy."""
+    """A simulation that records its reads. ``proxied_names`` are behind the provider's proxy."""
 
     proxied_names: frozenset[str] = frozenset()
 

@@ -1,7 +1,7 @@
 """Drives the console in a test: sends keys, and returns the screen as lines of text.
 
-Textual runs on asyncio, so tests are plain functions that call `run_console`. The clock is frozen unless
-a test advances it.
+Textual runs on asyncio, so tests are plain functions that call `run_console`. The clock is frozen
+unless a test advances it.
 """
 
 from __future__ import annotations
@@ -184,7 +184,7 @@ def run_console(
     unicode: bool = True,
     colour: bool = True,
 ) -> None:
-    """Runs a console on the socket at ``path`` until ``scenario`` is done; it must not have failed."""
+    """Run a console on the socket ``path`` until ``scenario`` is done; it must not have failed."""
     asyncio.run(run_console_async(path, scenario, size=size, unicode=unicode, colour=colour))
 
 
@@ -213,8 +213,8 @@ async def run_console_async(
         messages.count_messages(),
         patch.object(Screen, "_compositor_refresh", lambda screen: None),
         # What is painted too late would be painted by them, and only a busy machine would show it.
-        patch.multiple(app, AGES_S=NEVER_S, VOTES_EVERY_S=NEVER_S),
-        patch.multiple(rowlist, FREEZE_S=still_s, JUMPED_S=still_s),
+        patch.multiple(app, AGE_REFRESH_S=NEVER_S, VOTES_REFRESH_S=NEVER_S),
+        patch.multiple(rowlist, ORDER_FREEZE_S=still_s, ROW_SHIFT_GUARD_S=still_s),
     ):
         async with console.run_test(size=size, notifications=True) as pilot:
             driver = ConsoleDriver(console, pilot, messages, clock_s)

@@ -44,8 +44,8 @@ class RecordedRequest:
 class Fault:
     """A fault that replaces a request's response.
 
-    With ``takes_effect``, the request is still executed. With ``drip_s``, the response is sent byte by
-    byte at that interval.
+    With ``takes_effect``, the request is still executed. With ``drip_s``, the response is sent byte
+    by byte at that interval.
     """
 
     status: int = 0

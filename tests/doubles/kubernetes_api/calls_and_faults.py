@@ -34,9 +34,10 @@ class RecordedRequest:
 class Fault:
     """A fault that replaces or delays the response to the next ``times`` matching requests.
 
-    With ``takes_effect``, the request is still executed. ``reset`` and ``hangs_up`` end the connection
-    without a response. ``drip_s`` sends the response byte by byte at that interval. ``raw_response``
-    replaces the whole response, including its headers, and the connection is then closed.
+    With ``takes_effect``, the request is still executed. ``reset`` and ``hangs_up`` end the
+    connection without a response. ``drip_s`` sends the response byte by byte at that interval.
+    ``raw_response`` replaces the whole response, including its headers, and the connection is then
+    closed.
     """
 
     times: int = 1

@@ -45,8 +45,8 @@ RESOURCE_BY_KIND: dict[ObjectKind, Resource] = {
 class CallFault:
     """A fault for the next call with that API verb.
 
-    With ``takes_effect``, the call is executed first; with ``is_delayed``, after the caller got the error. If
-    ``error`` is None, the call never returns.
+    With ``takes_effect``, the call is executed first; with ``is_delayed``, after the caller got the
+    error. If ``error`` is None, the call never returns.
     """
 
     verb: Verb

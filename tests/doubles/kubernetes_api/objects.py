@@ -76,7 +76,7 @@ class Event:
 
 @dataclass
 class ObjectStore:
-    """The stored objects. ``on_change`` is called after each event; ``warnings`` are the server's."""
+    """The stored objects. ``on_change`` runs after each event; ``warnings`` are the server's."""
 
     namespaces: set[str] = field(default_factory=lambda: {"default", "dns"})
     version: int = 1000

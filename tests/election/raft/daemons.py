@@ -35,8 +35,8 @@ from dnslb.net.watchable import Watchable
 class RaftDaemon:
     """One member and its daemon.
 
-    ``work_duration_s`` is the remaining time of the write in flight. ``place`` is its address, if that
-    differs from the default for its name.
+    ``work_duration_s`` is the remaining time of the write in flight. ``place`` is its address, if
+    that differs from the default for its name.
     """
 
     name: str
@@ -170,9 +170,9 @@ class _DelayedSender(trio.abc.SendStream):
 class RaftCluster:
     """Members on an in-memory network.
 
-    Those in ``isolated_names`` are isolated. Those in ``undialable_names`` can connect to others, but not the reverse.
-    ``partitioned_pair`` is a pair that cannot reach each other. ``latency_s`` is the one-way latency, and
-    ``initial_members`` is as in `MemberOptions`.
+    Those in ``isolated_names`` are isolated. Those in ``undialable_names`` can connect to others,
+    but not the reverse. ``partitioned_pair`` is a pair that cannot reach each other. ``latency_s``
+    is the one-way latency, and ``initial_members`` is as in `MemberOptions`.
     """
 
     directory: Path

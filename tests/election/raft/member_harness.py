@@ -37,7 +37,7 @@ INCARNATION = "ab"
 
 
 class RecordingStateMachine:
-    """A state machine that records the applied commands, and fails on those in ``failing_command``."""
+    """A state machine that records the applied commands, and fails on ``failing_command``."""
 
     def __init__(self) -> None:
         self.lines: list[bytes] = []

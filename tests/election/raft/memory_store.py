@@ -24,8 +24,8 @@ class MemoryStore:
     """An in-memory store, with an ``incarnation`` like a directory's.
 
     `lose_next` stops the machine before the next commit is durable (-1), or just after it but
-    before the caller learns of it (+1). `unsynced_max` is the number of commits that are reported as synced
-    but lost in a power cut. `is_full` makes all writes fail.
+    before the caller learns of it (+1). `unsynced_max` is the number of commits that are reported
+    as synced but lost in a power cut. `is_full` makes all writes fail.
     """
 
     def __init__(self, incarnation: str = "ab") -> None:

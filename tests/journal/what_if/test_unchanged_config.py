@@ -79,7 +79,7 @@ def with_header(name):
 def test_checks_that_share_a_url_keep_their_own_votes(
     tmp_path, failing_name, options_for, changed_options
 ) -> None:
-    """One name fails on one server; ``changed_options`` is what the replay changes in that name's check."""
+    """One name fails on one server; the replay applies ``changed_options`` to its check."""
     hosts = ("192.0.2.1", "192.0.2.2")
 
     def settings_with(changes):

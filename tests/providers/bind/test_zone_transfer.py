@@ -171,7 +171,7 @@ async def test_transfer_with_unsigned_last_message_is_rejected(named: StartNamed
 def make_messages(
     *sections: list[str], request: DnsRequest, signed_indexes: Collection[int] = frozenset()
 ) -> list[bytes]:
-    """Messages with these records. ``signed_indexes``: numbers of those with a signature, which is then
+    """Messages with these records. ``signed_indexes``: those with a signature, which is then
     also about the messages before it (RFC 8945 5.3.1)."""
     messages = []
     context: Any = None

@@ -30,7 +30,7 @@ def add(
 
 
 def add_subzone(backend: Route53Harness, kind: str, *record_zones: str) -> dict[str, str]:
-    """Add the subzone `EU_ZONE`, give the ``record_zones`` a record at `NAME`, and return the zones' ids."""
+    """Add the subzone `EU_ZONE`, add `NAME` to ``record_zones``, and return the zones' ids."""
     ids = {ZONE: backend.zone_id, EU_ZONE: backend.aws.add_zone(EU_ZONE, private=kind == "private")}
     if kind == "delegated":
         add(backend, ids[ZONE], EU_ZONE, "NS", "ns-2048.awsdns-64.com.")

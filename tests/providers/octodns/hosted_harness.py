@@ -45,7 +45,7 @@ PROVIDER_CLASSES: dict[type[HostedApi], str] = {
 
 
 class HostedHarness(Generic[A]):
-    """Implements `ProviderHarness` and `FenceHarness`. ``sleeps_s``: seconds that the class slept."""
+    """Implements `ProviderHarness` and `FenceHarness`. ``sleeps_s`` has the class's pauses."""
 
     def __init__(self, api: A, settings: dict[str, Any], sleeps_s: list[float]) -> None:
         self.api = api

@@ -89,7 +89,8 @@ def blocks(draw: st.DrawFn) -> str:
             data = draw(st.sampled_from(FOREIGN_DATA))
         else:
             address = draw(st.sampled_from(ADDRESSES[record_kind]))
-            data = f"{record_kind} {draw(st.sampled_from(_ADDRESS_SPELLINGS.get(address, (address,))))}"
+            spellings = _ADDRESS_SPELLINGS.get(address, (address,))
+            data = f"{record_kind} {draw(st.sampled_from(spellings))}"
         text += draw(records(owner, data, may_inherit=bool(text)))
         text += draw(st.sampled_from(("", "", "", *FILLER_LINES)))
     return text

@@ -153,7 +153,8 @@ async def test_malformed_value_is_reported_and_next_valid_value_is_delivered() -
 class Store:
     """An etcd API in this process.
 
-    ``delay_s`` delays each read and the start of each watch. With ``is_watch_muted``, it reports no changes.
+    ``delay_s`` delays each read and the start of each watch. With ``is_watch_muted``, it reports no
+    changes.
     """
 
     name = "v2"

@@ -89,7 +89,7 @@ class IdleClients:
 
 @contextlib.contextmanager
 def idle_clients(cert_path: Path, *ports: int) -> Iterator[list[IdleClients]]:
-    """Keep the idle connections open within the context. ``cert_path`` is a non-member's certificate."""
+    """Keep idle connections open in the context. ``cert_path`` is a non-member's certificate."""
     soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     fd_count = CONNECTION_COUNT + SPARE_FDS
     resource.setrlimit(

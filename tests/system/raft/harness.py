@@ -65,7 +65,8 @@ class Cluster:
     - ``lb``: further keys of the load balancer.
     - ``certificates``: each member's key pair, as a path without extension, with ca.crt beside it.
     - ``namespaces``, ``web``: the namespaces of the members, by name, and of the endpoints.
-    - ``profile``: one of dnslb's, which lose leaders on a busy machine, or `daemons.relax_leader_timeout`.
+    - ``profile``: one of dnslb's, which lose leaders on a busy machine, or
+      `daemons.relax_leader_timeout`.
     - ``omitted_endpoints``: for each member, the endpoints (from 1) that its configuration omits.
     - ``tables``: TOML that replaces the load balancer with ``endpoints``. Each member has its name
       in the environment variable ``MEMBER``.

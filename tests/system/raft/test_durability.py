@@ -29,7 +29,8 @@ RESPONSE_S = 8.0
 class Operator:
     """Repeatedly drains and clears one endpoint, each time with another reason.
 
-    ``valid_reasons`` has the reasons that may be in effect: the last acknowledged one, and any sent since.
+    ``valid_reasons`` has the reasons that may be in effect: the last acknowledged one, and any sent
+    since.
     """
 
     cluster: Cluster

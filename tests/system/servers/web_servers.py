@@ -14,8 +14,8 @@ OK_RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 class WebServers:
     """Web servers that keep connections open.
 
-    A request that contains the bytes ``ignored_marker`` gets no response, as if that one client had lost
-    its route to all servers.
+    A request that contains the bytes ``ignored_marker`` gets no response, as if that one client had
+    lost its route to all servers.
     """
 
     def __init__(self, port: int, addresses: Iterable[str]) -> None:

@@ -31,7 +31,8 @@ RELEASE_COMMITS = {
 """The commit of each earlier release, oldest first."""
 PREVIOUS_RELEASE = list(RELEASE_COMMITS)[-1]
 
-# Applies the same allowances for a busy machine as `daemons.relax_leader_timeout` and `daemons.become`.
+# Applies the same allowances for a busy machine as `daemons.relax_leader_timeout` and
+# `daemons.become`.
 _DAEMON = f"""
 import dataclasses, importlib, sys
 main, timings = map(importlib.import_module, (sys.argv.pop(1), sys.argv.pop(1)))

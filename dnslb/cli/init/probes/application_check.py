@@ -225,7 +225,7 @@ class ApplicationCheck:
 
     @property
     def expected_statuses(self) -> tuple[int, ...]:
-        """The status ranges for the ``expected_statuses`` key; empty if the default is sufficient."""
+        """The status ranges for the ``expect`` key; empty if the default suffices."""
         if self.health and self.health.path != "/":
             status = self.health.response.status
             is_needed = status == 404 or status in BAD_REQUEST_CODES

@@ -212,7 +212,7 @@ def read_local_proxy(host: str, proc: Path = Path("/proc")) -> LocalProxy:
 
 
 def unchecked_paths(routes: Mapping[str, str], checked_paths: Iterable[str]) -> tuple[str, ...]:
-    """Return the forwarded paths whose upstream may receive none of the ``checked_paths`` requests."""
+    """Return the forwarded paths whose upstream may receive no request for ``checked_paths``."""
     used = {_route_of(routes, path) for path in checked_paths}
     upstreams = {routes.get(path) for path in used} - {""}
     return tuple(path for path in routes if path not in used and routes[path] not in upstreams)

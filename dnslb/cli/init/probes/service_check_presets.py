@@ -80,7 +80,7 @@ class ServiceCheck:
         return f"{self.scheme}://{f'[{address}]' if ':' in address else address}:{port}{self.path}"
 
     def describe(self, port: int, port_reason: str) -> str:
-        """Return what is checked, or why nothing is. ``port_reason`` says how the port was chosen."""
+        """Return what is checked, or why nothing is. ``port_reason`` explains the port choice."""
         if not self.is_usable:
             return self.warning
         interval_note = f" every {QUIET_INTERVAL_S} s" if self.slow_reason else ""

@@ -84,7 +84,7 @@ class WebProbeResult:
     proxy_protocol: ProxyVersion = ""
     """The version of the PROXY protocol that the servers expect, if any."""
     path: str = ""
-    """The path that ``results`` refers to, if the search replaced a front page that does not work."""
+    """The path that ``results`` refers to, if the search replaced a front page that fails."""
 
     @property
     def keys(self) -> dict[str, object]:
@@ -100,7 +100,8 @@ class WebProbeResult:
 class WebProber:
     """Probes servers over HTTP, HTTPS and TCP, with at most `CONCURRENCY_MAX` open connections.
 
-    ``names_by_address`` maps each address to its DNS names, which are the allowed targets of redirects.
+    ``names_by_address`` maps each address to its DNS names, which are the allowed targets of
+    redirects.
     """
 
     def __init__(self, names_by_address: Mapping[str, Collection[str]]) -> None:

@@ -82,8 +82,8 @@ class _ShortWatchesError(KubernetesTemporary):
 class ObjectWatch(Generic[V]):
     """The Kubernetes objects of one kind, kept up to date by `run`.
 
-    ``decode_object`` decodes an object into its metadata and the value to keep. ``url`` is the configured
-    URL, for messages. ``on_change`` is called when `objects` or `failure` has changed.
+    ``decode_object`` decodes an object into its metadata and the value to keep. ``url`` is the
+    configured URL, for messages. ``on_change`` is called when `objects` or `failure` has changed.
     """
 
     def __init__(

@@ -438,8 +438,8 @@ class CloneDetector:
     async def run(self) -> None:
         """Limit the time for which this process waits for voters to confirm that it is not a clone.
 
-        The wait for unresponsive voters ends `ADMISSION_TIMEOUT_S` after startup, and again `ADMISSION_TIMEOUT_S`
-        after each report that another process uses this member's id.
+        The wait for unresponsive voters ends `ADMISSION_TIMEOUT_S` after startup, and again
+        `ADMISSION_TIMEOUT_S` after each report that another process uses this member's id.
         """
         while True:
             conflicts = self._name_conflicts

@@ -93,7 +93,7 @@ class LocalAlerts:
         elif (removal := self.removals.own_removal_message) is not None:
             step = (
                 "to retire this member, stop it and move its state directory away. To add it "
-                f"again, run on a current member: {self._command_to_add}"
+                f"again, run on a current member: {self._add_voter_command}"
             )
             rows[Kind.RAFT_REMOVED, me.id] = AlertText("warning", removal, step, self._join_facts)
         elif member.leader is None and now - self.leader_changes.lost_at > self._leaderless_s():
@@ -128,7 +128,7 @@ class LocalAlerts:
         return None if server is None or server.address == self.me.address else server.address
 
     @property
-    def _command_to_add(self) -> str:
+    def _add_voter_command(self) -> str:
         """The command that adds this member to the cluster, or updates its address."""
         # The dnslbctl of 0.1.0 requires the last argument, the previous index.
         return f"{alert_text.add_voter_command(self.me.id, self.me.address)} 0"
@@ -136,14 +136,14 @@ class LocalAlerts:
     @property
     def _join_facts(self) -> AlertFacts:
         """Return the structured data of an alert that advises adding this member."""
-        return AlertFacts(command=self._command_to_add)
+        return AlertFacts(command=self._add_voter_command)
 
     def _waiting_alert(self) -> AlertText | None:
         own_info, sibling = self.me, self.sibling
         if sibling is None and self.bootstrap.is_planned:
             return self.bootstrap.waiting_alert()
         sentence = f"{own_info.id} is waiting to be added to a cluster; it does not vote until then"
-        step = f"run on a current member: {self._command_to_add}"
+        step = f"run on a current member: {self._add_voter_command}"
         if sibling is None:
             return AlertText("info", sentence, step, self._join_facts)
         left = sibling.member
@@ -168,7 +168,7 @@ class LocalAlerts:
         is_sole_voter = member.configuration.voters == {own_info.id}
         needs_transfer = member.role == "leader" and not is_sole_voter
         transfer_step = f"{alert_text.RAFT} leadership-transfer; then " if needs_transfer else ""
-        return f"run {transfer_step}{self._command_to_add}"
+        return f"run {transfer_step}{self._add_voter_command}"
 
     def _leaderless_s(self) -> float:
         """Return how long the cluster may be without a leader before an alert fires."""

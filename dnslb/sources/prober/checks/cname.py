@@ -84,8 +84,8 @@ class HostAddresses:
 class TargetResolver:
     """Resolves the host names of CNAME checks, and caches each result for its TTL.
 
-    Lookups run in ``nursery``, so that a slow resolver delays no check for longer than `LOOKUP_WAIT_S`.
-    Without a nursery, `find` waits for each lookup to end.
+    Lookups run in ``nursery``, so that a slow resolver delays no check for longer than
+    `LOOKUP_WAIT_S`. Without a nursery, `find` waits for each lookup to end.
     """
 
     def __init__(

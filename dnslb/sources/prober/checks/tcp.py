@@ -1,8 +1,9 @@
 """The ``tcp`` check, which opens and closes a connection. HTTP checks also connect through here.
 
-Connecting has three steps (`start_connect`, wait until writable, `finish_connect`), so that `check_runner` can wait
-for thousands of sockets at once. A successful check ends with `close_gracefully`. All other sockets
-are closed with a reset, which leaves no state behind at either end.
+Connecting has three steps (`start_connect`, wait until writable, `finish_connect`), so that
+`check_runner` can wait for thousands of sockets at once. A successful check ends with
+`close_gracefully`. All other sockets are closed with a reset, which leaves no state behind at
+either end.
 """
 
 from __future__ import annotations

@@ -85,7 +85,7 @@ async def run(
         with await proxy_header.connect(monitor) as sock:
             if services is not None:
                 services.connected()
-            # Use a duplicate of the socket, which stays open for `close_politely` whatever trio
+            # Use a duplicate of the socket, which stays open for `close_gracefully` whatever trio
             # does with the stream.
             with trio.socket.from_stdlib_socket(sock.dup()) as sock_copy:
                 stream = await http.handshake(

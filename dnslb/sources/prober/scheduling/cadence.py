@@ -14,7 +14,7 @@ GRID_STEP_S = 0.1
 A wake-up of the event loop costs more than a check.
 """
 COALESCED_GRID_S = 0.25
-"""With fewer than `COALESCE_THRESHOLD`, phases are rounded to this longer step, because waking up the
+"""With fewer than `COALESCE_THRESHOLD`, phases are rounded to this longer step, as waking up the
 event loop then accounts for most of dnslb's CPU use.
 """
 LONE_CHECK_GRID_S = 0.5

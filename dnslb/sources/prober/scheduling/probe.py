@@ -219,8 +219,8 @@ class Probe:
         """Shift the regular slots by ``share`` of the interval; see `Schedule.stagger`."""
         interval_s, due_at = self.monitor.interval_s, self.cadence.next_at
         phase_s = (self.phase + share) % 1.0 * interval_s
-        # Start times are rounded to multiples of `GRID_STEP_S`. Give each agent its own offset within
-        # that step, because agents may share a CPU, and so may the servers that they check.
+        # Start times are rounded to multiples of `GRID_STEP_S`. Give each agent its own offset
+        # within that step, because agents may share a CPU, and so may the servers that they check.
         phase_s -= (phase_s - share * GRID_STEP_S) % GRID_STEP_S
         self.cadence = Cadence(now + (phase_s - now - ahead_s) % interval_s, interval_s)
         if due_at < self.cadence.next_at:

@@ -4,18 +4,18 @@ An idle probe is next checked at its regular slot, or at an extra check if that 
 checks never move the slots, and starting a check clears the request for one. These request one:
 
     event                                         extra check                     see
-    a result leaves the vote failing              `FOLLOW_UP_DELAY_S` after the last    `_plan_next_check`
+    a result leaves the vote failing              `FOLLOW_UP_DELAY_S` after the last
+    `_plan_next_check`
                                                   failure that counted
-    a pass leaves it rising, with default rise    after `FOLLOW_UP_DELAY_S`             `_plan_next_check`
-    down, and the connection is refused           after `Probe.retry_s`           `_plan_next_check`
-    down, and the host is unreachable             after `Probe.retry_s`           `_time_out`
-    down, and an auto-detected page is bad        after `Probe.page_retry_s`      `record_result`
-    `AGAIN`, or a first late pass                 after `FOLLOW_UP_DELAY_S`             `record_result`
-    a check ends that overran a slot              at once                         `Probe.end_check`
-    another agent reports a failure               at once                         `recheck_if_up`
-    the idle connection is closed                 at once                         `suspect`
-    a monitor on the same port fails or recovers  at once                         `_apply_result`
-    startup, a new monitor or a long stall        within about `ROUND_DURATION_S`          `_check_soon`
+    a pass leaves it rising, with default rise    after `FOLLOW_UP_DELAY_S`
+    `_plan_next_check` down, and the connection is refused           after `Probe.retry_s`
+    `_plan_next_check` down, and the host is unreachable             after `Probe.retry_s`
+    `_time_out` down, and an auto-detected page is bad        after `Probe.page_retry_s`
+    `record_result` `AGAIN`, or a first late pass                 after `FOLLOW_UP_DELAY_S`
+    `record_result` a check ends that overran a slot              at once `Probe.end_check` another
+    agent reports a failure               at once `recheck_if_up` the idle connection is closed
+    at once `suspect` a monitor on the same port fails or recovers  at once `_apply_result` startup,
+    a new monitor or a long stall        within about `ROUND_DURATION_S` `_check_soon`
 
 Every result and timeout goes to the probe's `Vote`, except those that `record_result` ignores. Time
 during which the event loop was stalled extends the deadlines, and never counts against an endpoint.
@@ -175,8 +175,8 @@ class Schedule:
         """Process everything that is due; return the checks to cancel and the checks to start.
 
         Timeouts are already applied to the votes, and the checks to start already count as in
-        flight. One call starts at most `STARTS_MAX` checks; call again while `next_at` is not in the
-        future.
+        flight. One call starts at most `STARTS_MAX` checks; call again while `next_at` is not in
+        the future.
         """
         checks_to_cancel, self._abandoned_checks = self._abandoned_checks, []
         new_checks: list[Check] = []

@@ -69,7 +69,8 @@ def test_proxied_script_or_action_is_not_requested() -> None:
     assert list(filter(is_safe_prefix, paths)) == ["/shop/", "/index.php"]
 
 
-NGINX_CONFIG = """server { server_name other.example.org; location /other/ { proxy_pass http://a; } }
+NGINX_CONFIG = """\
+server { server_name other.example.org; location /other/ { proxy_pass http://a; } }
 server { server_name www.example.org; location / { root /srv; }
   # location /old/ { proxy_pass http://a; }
   location /files/ { root /srv; }

@@ -33,7 +33,7 @@ def emulate_older_release(daemon: RaftDaemon) -> None:
         await trio.lowlevel.checkpoint()
 
     vars(daemon.member.router).update(
-        answer_stamp_query=refuse, answer_revision_query=refuse, _stamp_here=no_stamp
+        handle_stamp_query=refuse, handle_revision_query=refuse, _local_stamp=no_stamp
     )
 
 

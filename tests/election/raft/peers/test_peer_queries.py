@@ -25,7 +25,7 @@ endpoints = ["tcp://192.0.2.1:443"]
 
 
 async def config_difference(tmp_path: Path, peer_text: str) -> str:
-    """Return the differences that ``a`` finds at ``b``, which has the configuration ``peer_text``."""
+    """Return the differences that ``a`` finds at ``b``, which is configured by ``peer_text``."""
     loader = Loader(tmp_path)
     peer_config, local_config = (
         loader.load(text, MINIMAL_ARGV) for text in (peer_text, LOCAL_CONFIG)
