@@ -294,7 +294,7 @@ It yields only to the scheduler and never blocks, because the mailbox coalesces 
 """
 
 
-class Source(Protocol):
+class ReportSource(Protocol):
     """A source of health reports: built-in checks, agents over HTTPS, or etcd."""
 
     async def run(self, deliver: DeliverReport, monitors: Observable[MonitorList]) -> None:

@@ -30,10 +30,10 @@ def _run_guarded(run: Callable[[list[str]], int], argv: list[str]) -> int:
     """Run a program, mapping Ctrl-C and failures of standard output to exit codes."""
     streams.reopen_closed_streams()
     try:
-        code = run(argv)
+        exit_code = run(argv)
         # Flush here, because a flush that fails at interpreter exit prints a traceback.
         sys.stdout.flush()
-        return code
+        return exit_code
     except KeyboardInterrupt:
         return EXIT_INTERRUPTED
     except OSError as error:
@@ -60,31 +60,31 @@ def _run(argv: list[str]) -> int:
         return 2
 
 
-def _dispatch(call: Invocation) -> int:
+def _dispatch(cmdline: Invocation) -> int:
     """Run a parsed command line, print any `Failed` error, and return the exit code."""
     from dnslbctl import cli  # noqa: PLC0415 - as above
 
-    if call.has("--version"):
+    if cmdline.has("--version"):
         from dnslbctl import __version__  # noqa: PLC0415 - as above
 
         print(f"dnslbctl {__version__}")
         return 0
-    if call.has("--help"):
+    if cmdline.has("--help"):
         from dnslbctl import help_text  # noqa: PLC0415 - as above
 
-        spec = cli.find_command(call.command)
-        print(help_text.help_for(spec) if spec else help_text.overview())
+        spec = cli.find_command(cmdline.command)
+        print(help_text.help_for(spec) if spec else help_text.main_help())
         return 0
     from dnslbctl.client import Failed  # noqa: PLC0415
     from dnslbctl.command import commands  # noqa: PLC0415 - help and usage need neither
     from dnslbctl.connection.session import CommandSession  # noqa: PLC0415
     from dnslbctl.text import output  # noqa: PLC0415 - help and usage need neither
 
-    if call.has("--lb") and call.command not in cli.LB_COMMANDS:
-        sys.stderr.write(f"dnslbctl: warning: {call.command or 'console'} ignores --lb\n")
+    if cmdline.has("--lb") and cmdline.command not in cli.LB_COMMANDS:
+        sys.stderr.write(f"dnslbctl: warning: {cmdline.command or 'console'} ignores --lb\n")
     try:
-        handler = commands.HANDLERS[call.command] if call.command else commands.console
-        return handler(CommandSession(call))
+        handler = commands.HANDLERS[cmdline.command] if cmdline.command else commands.run_console
+        return handler(CommandSession(cmdline))
     except Failed as error:
         lines = str(error).split("\n")
         lines[0] = f"dnslbctl: {lines[0]}"

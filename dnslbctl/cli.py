@@ -14,7 +14,7 @@ from dnslb.api.text import join_words
 
 PROGRAM = "dnslbctl"
 FOREVER = "forever"
-_UNITS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400}
+_UNIT_S = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400}
 _NUMBER_RE = r"[0-9]{1,9}(?:\.[0-9]{1,9})?"
 _DURATION_PART = re.compile(rf"({_NUMBER_RE})([dhms]?)")
 _DURATION_RE = re.compile(f"{_NUMBER_RE}|" + "".join(f"(?:{_NUMBER_RE}{u})?" for u in "dhms"))
@@ -27,13 +27,13 @@ class UsageError(Exception):
     `command` is the one whose usage line should be printed, or "" for the program's own.
     """
 
-    def __init__(self, sentence: str, command: str = "") -> None:
-        super().__init__(sentence)
+    def __init__(self, message: str, command: str = "") -> None:
+        super().__init__(message)
         self.command = command
 
 
 class Option:
-    """A command-line option: `--name VALUE`, or a boolean flag if `value` is empty.
+    """A command-line option: `--name VALUE`, or a boolean flag if `metavar` is empty.
 
     `choices` lists the allowed values, of which several can be given with commas. `completion` is
     the kind of word that shell completion offers for the value.
@@ -44,14 +44,14 @@ class Option:
     def __init__(
         self,
         name: str,
-        value: str,
+        metavar: str,
         text: str,
         *,
         required: bool = False,
         choices: Sequence[str] = (),
         completion: str = "",
     ) -> None:
-        self.name, self.value, self.text, self.required = name, value, text, required
+        self.name, self.value, self.text, self.required = name, metavar, text, required
         self.choices, self.completion = choices, completion
 
     @property
@@ -105,9 +105,9 @@ class Invocation:
     def has(self, option: str) -> bool:
         return option in self.options
 
-    def seconds(self, option: str, default: float) -> float:
-        """Return the value of a duration option in seconds, or `default` if it was not given."""
-        return duration_s(self.options[option]) if option in self.options else default
+    def get_seconds(self, option: str, default_s: float) -> float:
+        """Return the value of a duration option in seconds, or `default_s` if it was not given."""
+        return duration_s(self.options[option]) if option in self.options else default_s
 
 
 _OUTPUT_FORMATS = ("text", "json")
@@ -159,8 +159,8 @@ _SINCE_OPTION = Option(
     "TIME",
     "start time, such as 10m, 2d or 03:12 (UTC); includes entries from before a restart",
 )
-_READ_ONLY = Option("--read-only", "", "disable all commands, for example on a wall display")
-_REASON = Option("--reason", "R", "reason to record and show in the status", required=True)
+_READ_ONLY_FLAG = Option("--read-only", "", "disable all commands, for example on a wall display")
+_REASON_OPTION = Option("--reason", "R", "reason to record and show in the status", required=True)
 _SITE = Option("--site", "S", "show only these sites, such as fra or fra,ham", completion="sites")
 _SORT_OPTION = Option(
     "--sort",
@@ -168,15 +168,15 @@ _SORT_OPTION = Option(
     "sort by name, state (worst first), since (latest change first) or site",
     choices=("name", "state", "since", "site"),
 )
-_STATE = Option(
+_STATE_OPTION = Option(
     "--state",
     "STATE",
     "show only these states, separated by commas: up, down, unknown, drained, forced",
     choices=("up", "down", "unknown", "drained", "forced"),
 )
 _WATCH = Option("--watch", "", "refresh the output whenever it changes")
-_WATCH_EVENTS = Option("--watch", "", "like -f, but reconnect if the daemon restarts")
-_WAIT = Option(
+_WATCH_EVENTS_OPTION = Option("--watch", "", "like -f, but reconnect if the daemon restarts")
+_WAIT_FLAG = Option(
     "--wait",
     "",
     "wait until the change has propagated; exit with 1 after --timeout (default: 10 min)",
@@ -185,14 +185,14 @@ _FOR_OPTION = Option("--for", "D", "expire after this duration, such as 90, 30m 
 _FORCE_EXPIRY = Option("--for", "D|forever", "expire after this duration, or never", required=True)
 
 COMMANDS = (
-    CommandSpec("console", "open the interactive console (the default)", options=[_READ_ONLY]),
+    CommandSpec("console", "open the interactive console (the default)", options=[_READ_ONLY_FLAG]),
     CommandSpec("status", "show overall health, alerts and a summary", options=[_CHECK, _WATCH]),
     CommandSpec("members", "list the members of the cluster", options=[_WATCH]),
     CommandSpec(
         "endpoints",
         "list endpoints with their health and DNS state",
         "[NAME]",
-        [_STATE, _SITE, _SORT_OPTION, _WATCH],
+        [_STATE_OPTION, _SITE, _SORT_OPTION, _WATCH],
         "names",
     ),
     CommandSpec(
@@ -203,7 +203,7 @@ COMMANDS = (
     CommandSpec(
         "events",
         "show the event log, oldest first",
-        options=[_FOLLOW_OPTION, _SINCE_OPTION, _LAST_OPTION, _WATCH_EVENTS],
+        options=[_FOLLOW_OPTION, _SINCE_OPTION, _LAST_OPTION, _WATCH_EVENTS_OPTION],
     ),
     CommandSpec(
         "availability",
@@ -224,32 +224,32 @@ COMMANDS = (
         "drain",
         "take endpoints out of DNS for maintenance",
         "ENDPOINT...",
-        [_REASON, _FOR_OPTION, _WAIT],
+        [_REASON_OPTION, _FOR_OPTION, _WAIT_FLAG],
         "endpoints",
     ),
     CommandSpec(
         "force-up",
         "treat an endpoint as up, ignoring health checks",
         "ENDPOINT",
-        [_REASON, _FORCE_EXPIRY],
+        [_REASON_OPTION, _FORCE_EXPIRY],
         "endpoints",
     ),
     CommandSpec(
         "force-down",
         "treat an endpoint as down, ignoring health checks",
         "ENDPOINT",
-        [_REASON, _FORCE_EXPIRY],
+        [_REASON_OPTION, _FORCE_EXPIRY],
         "endpoints",
     ),
     CommandSpec(
-        "clear", "remove a drain, force-up or force-down", "ENDPOINT...", [_WAIT], "overridden"
+        "clear", "remove a drain, force-up or force-down", "ENDPOINT...", [_WAIT_FLAG], "overridden"
     ),
-    CommandSpec("undrain", "alias of clear", "ENDPOINT...", [_WAIT], "overridden"),
+    CommandSpec("undrain", "alias of clear", "ENDPOINT...", [_WAIT_FLAG], "overridden"),
     CommandSpec(
         "pause",
         "pause all DNS updates, or those of a name or zone",
         "[NAME|ZONE]",
-        [_REASON, _FOR_OPTION],
+        [_REASON_OPTION, _FOR_OPTION],
         "scopes",
     ),
     CommandSpec("resume", "resume DNS updates after a pause", "[NAME|ZONE]", [], "names"),
@@ -347,7 +347,7 @@ def parse(argv: Sequence[str]) -> Invocation:
     allowed_options = [*spec.options, *OPTIONS]
     arguments = _extract_options(extra_args, allowed_options, options, name, stop=name == "raft")
     if "--help" not in options:
-        _resolve_output(options, name)
+        _normalize_output_option(options, name)
         check_options(Invocation(name, arguments, options))
         if name != "raft":
             _validate_arguments(spec, arguments)
@@ -368,7 +368,7 @@ def _require_command(name: str) -> CommandSpec:
     raise UsageError(f"unknown command {name!r}{suggest_closest(name, [v.name for v in COMMANDS])}")
 
 
-def _resolve_output(options: dict[str, str], command: str) -> None:
+def _normalize_output_option(options: dict[str, str], command: str) -> None:
     """Validate --output and replace it with --json or nothing, so that handlers test one flag."""
     if (value := options.pop("--output", None)) is None:
         return
@@ -401,21 +401,21 @@ def _extract_options(
             continue
         if arg.startswith("-o") and arg[2:] in _OUTPUT_FORMATS:  # Accept -ojson, as kubectl does.
             arg = f"-o={arg[2:]}"
-        name, equals, value = arg.partition("=")
+        name, separator, value = arg.partition("=")
         if (option := find_option(name, specs)) is None:
             if not command and (
-                owners := [v.name for v in COMMANDS if find_option(name, v.options)]
+                accepting_commands := [v.name for v in COMMANDS if find_option(name, v.options)]
             ):
-                raise UsageError(f"{name} must follow its command: {', '.join(owners)}")
+                raise UsageError(f"{name} must follow its command: {', '.join(accepting_commands)}")
             suffix = f" for {command}" if command else ""
             suggestion = suggest_closest(name, [option.name for option in specs])
             raise UsageError(f"unknown option {name!r}{suffix}{suggestion}", command)
         name = option.name
         if not option.value:
-            if equals:
+            if separator:
                 raise UsageError(f"{name} does not take a value", command)
             value = ""
-        elif not equals:
+        elif not separator:
             if not argv:
                 raise UsageError(f"{name} requires a value: {name} {option.value}", command)
             value = argv.pop(0)
@@ -451,11 +451,11 @@ def _validate_command_options(spec: CommandSpec, options: dict[str, str]) -> Non
             raise UsageError(
                 f"{option.name} requires a value: {option.name} {option.value}", spec.name
             )
-        for part in split_commas(options.get(option.name, "")) if option.choices else ():
-            if part not in option.choices:
+        for choice in split_commas(options.get(option.name, "")) if option.choices else ():
+            if choice not in option.choices:
                 choices = join_words(option.choices, "or")
                 raise UsageError(
-                    f"{option.name}: invalid value {part!r}; expected {choices}", spec.name
+                    f"{option.name}: invalid value {choice!r}; expected {choices}", spec.name
                 )
 
 
@@ -464,9 +464,9 @@ def split_commas(value: str) -> list[str]:
     return [part.strip().casefold() for part in value.split(",")] if value else []
 
 
-def check_options(call: Invocation) -> None:
+def check_options(invocation: Invocation) -> None:
     """Validate durations and connection options, raising `UsageError` on the first error."""
-    options, command = call.options, call.command
+    options, command = invocation.options, invocation.command
     for name in ("--timeout", "--for"):
         if name in options and (name, options[name]) != ("--for", FOREVER):
             try:
@@ -489,7 +489,7 @@ def duration_s(text: str) -> float:
     Raises ValueError if it is malformed, zero or longer than ten years.
     """
     match = _DURATION_RE.fullmatch(text)
-    seconds = sum(float(n) * _UNITS[u] for n, u in _DURATION_PART.findall(text)) if match else 0.0
+    seconds = sum(float(n) * _UNIT_S[u] for n, u in _DURATION_PART.findall(text)) if match else 0.0
     if not 0 < seconds <= _DURATION_S_MAX:
         raise ValueError(
             f"invalid duration {text[:40]!r}; expected a positive value such as 90, 30m or 1h30m"

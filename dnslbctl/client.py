@@ -120,10 +120,10 @@ class _DeadlineReader(io.RawIOBase):
         return True
 
     def readinto(self, buffer: Any) -> int:
-        left_s = self._deadline.left_s if self.silence_s is None else self.silence_s
-        if left_s <= 0:
+        timeout_s = self._deadline.left_s if self.silence_s is None else self.silence_s
+        if timeout_s <= 0:
             raise TimeoutError
-        self._sock.settimeout(left_s)
+        self._sock.settimeout(timeout_s)
         return self._sock.recv_into(buffer)
 
 
@@ -199,29 +199,29 @@ class Client:
         """
         deadline = Deadline(self.timeout_s)
         with self._connect(connect_s or self.timeout_s) as sock:
-            source = _DeadlineReader(sock, deadline)
-            stream = io.BufferedReader(source, CHUNK_BYTES)
+            reader = _DeadlineReader(sock, deadline)
+            stream = io.BufferedReader(reader, CHUNK_BYTES)
             self._send(sock, "GET", "/watch", b"")
             try:
                 status, _ = self._read_head(stream)
                 if status != 200:
                     raise refusal(self.path, status, stream.read(LINE_BYTES_MAX))
-                source.silence_s = QUIET_S
-                last = None
+                reader.silence_s = QUIET_S
+                prev = None
                 for data in self._read_events(stream):
                     event = to_value(self.path, data, dict)
                     seq = event.get("seq")
-                    if not isinstance(seq, int) or (last is not None and seq != last + 1):
+                    if not isinstance(seq, int) or (prev is not None and seq != prev + 1):
                         raise Broken(
-                            self.path, f"sent an event stream with a gap after event number {last}"
+                            self.path, f"sent an event stream with a gap after event number {prev}"
                         )
-                    last = seq
+                    prev = seq
                     yield event
             except TimeoutError as error:
-                if source.silence_s is None:
+                if reader.silence_s is None:
                     raise self.broken(error, self.timeout_s) from error
-                sentence = f"has not responded for {source.silence_s:g} s"
-                raise Broken(self.path, sentence) from error
+                message = f"has not responded for {reader.silence_s:g} s"
+                raise Broken(self.path, message) from error
             except OSError as error:
                 raise self.broken(error, self.timeout_s) from error
         raise Broken(self.path, "is shutting down and closed the stream")
@@ -254,8 +254,8 @@ class Client:
                         raise Broken(self.path, "sent a response that exceeds the size limit")
             except OSError as error:
                 raise self.broken(error, timeout_s) from error
-        length = headers.get("content-length", "")
-        if length.isdecimal() and len(response) < int(length):
+        content_length = headers.get("content-length", "")
+        if content_length.isdecimal() and len(response) < int(content_length):
             raise Broken(self.path, "sent a truncated response")
         if status != 200:
             raise refusal(self.path, status, bytes(response))
@@ -368,8 +368,8 @@ class RemoteClient(Client):
             raise self.unreached(error, timeout_s) from error
         for level, option, value in _KEEP_ALIVE:
             sock.setsockopt(level, option, value)
-        peer = str(sock.getpeername()[0])
-        self._is_local = peer.startswith("127.") or peer == "::1"
+        peer_ip = str(sock.getpeername()[0])
+        self._is_local = peer_ip.startswith("127.") or peer_ip == "::1"
         if self.credentials is None:
             return sock
         try:
@@ -441,17 +441,17 @@ def find_members(
     That member need not be the leader. Raises `Unreached` if none is reachable.
     """
     clients = [RemoteClient(member, timeout_s, credentials) for member in members]
-    reasons = {}
+    errors_by_member = {}
     for index, client in enumerate(clients):
         try:
             client.probe()
         except Unreached as error:
-            reasons[client.path] = error
+            errors_by_member[client.path] = error
         else:
             return clients[index:] + clients[:index]
-    if len(reasons) == 1:
-        raise reasons[members[0]]
-    raise _no_member_error({member: str(error) for member, error in reasons.items()})
+    if len(errors_by_member) == 1:
+        raise errors_by_member[members[0]]
+    raise _no_member_error({member: str(error) for member, error in errors_by_member.items()})
 
 
 class _LeaderProbe:
@@ -590,18 +590,18 @@ def refusal(path: str, status: int, body: bytes) -> Failed:
     except Malformed:  # errors from the HTTP server itself are one line of plain text
         value = {"error": body[:1000].decode("utf-8", "replace").strip()}
     fields = value if isinstance(value, dict) else {}
-    sentences, leader, kind = fields.get("sentences"), fields.get("leader"), fields.get("kind")
-    sentence_list = sentences if isinstance(sentences, list) else []
-    sentence = str(fields.get("error") or "") or "; ".join(map(str, sentence_list))
+    raw_messages, leader, kind = fields.get("sentences"), fields.get("leader"), fields.get("kind")
+    sentence_list = raw_messages if isinstance(raw_messages, list) else []
+    message = str(fields.get("error") or "") or "; ".join(map(str, sentence_list))
     if kind == "no-leader":
-        return NoLeader(sentence)
+        return NoLeader(message)
     if kind == "not-leader" and isinstance(leader, dict):
-        return Elsewhere(sentence, address=str(leader.get("address")))
+        return Elsewhere(message, address=str(leader.get("address")))
     if kind == "control-socket":
-        return Elsewhere(sentence, socket=str(fields.get("socket")))
+        return Elsewhere(message, socket=str(fields.get("socket")))
     if kind == "denied":
-        return Denied(sentence)
-    return Refused(sentence or f"the daemon at {path} returned HTTP status {status}")
+        return Denied(message)
+    return Refused(message or f"the daemon at {path} returned HTTP status {status}")
 
 
 def why_unreached(path: str, error: OSError) -> str:

@@ -18,7 +18,7 @@ from dnslbctl.text.output import sanitize
 
 Get = Callable[[str], Reply]
 
-LINE, WORDS = "line", "words"
+LINE_MODE, WORDS_MODE = "line", "words"
 """The two ways in which a script passes the command line: as one string, or word by word."""
 
 
@@ -42,9 +42,9 @@ class _PartialCommandLine:
         if self.pending_option is not None:
             self.option_values[self.pending_option.name], self.pending_option = _expand(word), None
         elif word.startswith("-"):
-            name, equals, value = word.partition("=")
+            name, equals_sign, value = word.partition("=")
             option = cli.find_option(name, self.options)
-            if option is not None and option.value and not equals:
+            if option is not None and option.value and not equals_sign:
                 self.pending_option = option
             elif option is not None:
                 self.option_values[option.name] = _expand(value)
@@ -70,24 +70,24 @@ def complete_words(words: Sequence[str], connect: Callable[[Mapping[str, str]], 
     command_line = _PartialCommandLine(earlier_words)
     option, prefix = command_line.pending_option, ""
     if option is None and word.startswith("-"):
-        name, equals, _ = word.partition("=")
-        if not equals:
-            return _lines(_options(command_line.options, word), word)
+        name, equals_sign, _ = word.partition("=")
+        if not equals_sign:
+            return _lines(_option_candidates(command_line.options, word), word)
         option, prefix = cli.find_option(name, command_line.options), f"{name}="
         if option is None:
             return []
 
-    def get(target: str) -> Reply:
+    def api_get(target: str) -> Reply:
         return connect(command_line.option_values)(target)
 
     if option is None:
-        candidates = _arguments(command_line, word, get)
+        candidates = _arg_candidates(command_line, word, api_get)
         return [FILES] if FILES in candidates else _lines(candidates, word)
     # These options take a comma-separated list, so complete only its last item.
     if option.choices or option.completion == "sites":
         prefix += word.removeprefix(prefix).rpartition(",")[0]
         prefix += "," if "," in word else ""
-    values = dict.fromkeys(option.choices, "") or candidates_of_kind(option.completion, get)
+    values = dict.fromkeys(option.choices, "") or candidates_of_kind(option.completion, api_get)
     return (
         [FILES] if FILES in values else _lines({f"{prefix}{k}": v for k, v in values.items()}, word)
     )
@@ -101,7 +101,7 @@ def _lines(candidates: Mapping[str, str], word: str) -> list[str]:
     ]
 
 
-def _options(options: Sequence[cli.Option], word: str) -> dict[str, str]:
+def _option_candidates(options: Sequence[cli.Option], word: str) -> dict[str, str]:
     """Return option names with their help texts.
 
     If ``word`` starts with a single dash, long options are spelled with one dash too.
@@ -110,19 +110,19 @@ def _options(options: Sequence[cli.Option], word: str) -> dict[str, str]:
     return {o.name[1:] if is_short_option and o.name[1] == "-" else o.name: o.text for o in options}
 
 
-def _arguments(cmdline: _PartialCommandLine, word: str, get: Get) -> Mapping[str, str]:
+def _arg_candidates(cmdline: _PartialCommandLine, word: str, api_get: Get) -> Mapping[str, str]:
     spec = cmdline.command
     if spec is None:
         return {} if cmdline.arguments else {spec.name: spec.text for spec in cli.COMMANDS}
     if spec.name == "raft":
-        return _raft_candidates(cmdline.arguments, get, dashed="-" in word)
+        return _raft_candidates(cmdline.arguments, api_get, dashed="-" in word)
     if spec.name in cli.DELEGATED_COMMANDS:
         return {FILES: ""}
     if len(cmdline.arguments) >= spec.args_max:
-        return _options(cmdline.options, "--")
-    candidates = candidates_of_kind(spec.completion, get)
+        return _option_candidates(cmdline.options, "--")
+    candidates = candidates_of_kind(spec.completion, api_get)
     if word[:1].isdigit() and spec.completion in ("endpoints", "names"):
-        candidates |= candidates_of_kind("addresses", get)
+        candidates |= candidates_of_kind("addresses", api_get)
     return {name: text for name, text in candidates.items() if name not in cmdline.arguments}
 
 
@@ -134,21 +134,21 @@ def _raft_candidates(arguments: Sequence[str], get: Get, *, dashed: bool = False
     command, *operands = arguments
     if command == "snapshot":
         return {"save": ""} if not operands else {FILES: ""}
-    expected = COMMANDS.get(canonical_name(command), ())[len(operands) : len(operands) + 1]
-    if expected == ("id",):
+    next_operand_kind = COMMANDS.get(canonical_name(command), ())[len(operands) : len(operands) + 1]
+    if next_operand_kind == ("id",):
         return candidates_of_kind("members", get)
-    return candidates_of_kind("members at", get) if expected == ("address",) else {}
+    return candidates_of_kind("members at", get) if next_operand_kind == ("address",) else {}
 
 
-def candidates_of_kind(kind: str, get: Get) -> dict[str, str]:
+def candidates_of_kind(kind: str, api_get: Get) -> dict[str, str]:
     """Return the candidates of one kind (such as "sites"), each with its description."""
     if kind == "files":
         return {FILES: ""}
     if kind == "shells":
         return dict.fromkeys(SHELLS, "")
     if kind == "raft":
-        return dict.fromkeys(_raft_candidates((), get), "")
-    candidates = _DAEMON_QUERIES[kind](get) if kind in _DAEMON_QUERIES else {}
+        return dict.fromkeys(_raft_candidates((), api_get), "")
+    candidates = _DAEMON_QUERIES[kind](api_get) if kind in _DAEMON_QUERIES else {}
     # Omit candidates with characters that are special to the shell.
     return {
         word: candidates[word]
@@ -157,33 +157,33 @@ def candidates_of_kind(kind: str, get: Get) -> dict[str, str]:
     }
 
 
-def _endpoints(get: Get) -> dict[str, str]:
-    endpoints = get("/endpoints").value
+def _endpoint_candidates(api_get: Get) -> dict[str, str]:
+    endpoints = api_get("/endpoints").value
     return {f"site:{e['site']}": "" for e in endpoints if e.get("site")} | {
         e["endpoint"]: f"{e['state']}, {e['lb']}" for e in endpoints
     }
 
 
 _DAEMON_QUERIES: Mapping[str, Callable[[Get], dict[str, str]]] = {
-    "endpoints": _endpoints,
-    "addresses": lambda get: {e["address"]: e["lb"] for e in get("/endpoints").value},
-    "names": lambda get: {e["lb"]: "" for e in get("/endpoints").value},
-    "members": lambda get: {m["id"]: m["role"] for m in get("/members").value},
-    "members at": lambda get: {m["address"]: m["id"] for m in get("/members").value},
-    "sites": lambda get: {e["site"]: "" for e in get("/endpoints").value if e.get("site")},
-    "scopes": lambda get: (
-        {e["lb"]: "name" for e in get("/endpoints").value}
-        | {zone["name"]: "zone" for zone in get("/status").value["zones"]}
+    "endpoints": _endpoint_candidates,
+    "addresses": lambda api_get: {e["address"]: e["lb"] for e in api_get("/endpoints").value},
+    "names": lambda api_get: {e["lb"]: "" for e in api_get("/endpoints").value},
+    "members": lambda api_get: {m["id"]: m["role"] for m in api_get("/members").value},
+    "members at": lambda api_get: {m["address"]: m["id"] for m in api_get("/members").value},
+    "sites": lambda api_get: {e["site"]: "" for e in api_get("/endpoints").value if e.get("site")},
+    "scopes": lambda api_get: (
+        {e["lb"]: "name" for e in api_get("/endpoints").value}
+        | {zone["name"]: "zone" for zone in api_get("/status").value["zones"]}
     ),
-    "overridden": lambda get: {
+    "overridden": lambda api_get: {
         override["subject"]: f"{OVERRIDE_LABELS[override['kind']]}: {override['reason']}"
-        for override in get("/overrides").value
+        for override in api_get("/overrides").value
         if override["kind"] in OVERRIDE_LABELS
     },
-    "held": lambda get: {
+    "held": lambda api_get: {
         change["id"]: f"{change['name']} {summarize_address_diff(change)}"
-        for change in get("/changes").value
+        for change in api_get("/changes").value
         if change["state"] == "held"
     },
-    "released": lambda get: dict.fromkeys(get("/status").value["released"], ""),
+    "released": lambda api_get: dict.fromkeys(api_get("/status").value["released"], ""),
 }

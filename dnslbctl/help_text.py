@@ -32,16 +32,16 @@ FOOTER_LINES = (
 )
 
 
-def overview() -> str:
+def main_help() -> str:
     """Return the text of `dnslbctl --help`."""
     lines = [f"usage: {PROGRAM} [options] COMMAND [arguments]", ""]
     for title, names in COMMAND_GROUPS:
         lines.append(f"{title}:")
         for spec in filter(None, map(cli.find_command, names)):
-            call = f"{spec.name} {spec.arguments}".strip()
-            lines.append(f"  {call:<26}{spec.text}")
+            synopsis = f"{spec.name} {spec.arguments}".strip()
+            lines.append(f"  {synopsis:<26}{spec.text}")
         lines.append("")
-    lines += ["options:", *_options(OPTIONS), ""]
+    lines += ["options:", *_option_lines(OPTIONS), ""]
     return "\n".join([*lines, *FOOTER_LINES])
 
 
@@ -53,14 +53,14 @@ def help_for(spec: CommandSpec) -> str:
     if spec.name == "raft":
         lines += ["", "commands:", *raft_usage.help_lines()]
     if spec.options:
-        lines += ["", "options:", *_options(spec.options)]
+        lines += ["", "options:", *_option_lines(spec.options)]
     if spec.name not in (*cli.DELEGATED_COMMANDS, "completion"):
         lines += ["", f"For global options such as --socket and -o json, see {PROGRAM} --help."]
     lines += ["", "examples:", *(f"  {PROGRAM} {example}" for example in examples)]
     return "\n".join(lines)
 
 
-def _options(options: Sequence[Option]) -> list[str]:
+def _option_lines(options: Sequence[Option]) -> list[str]:
     short_prefixes = {name: f"{letter}, " for letter, name in cli.SHORT_OPTIONS.items()}
     lines = []
     for option in options:

@@ -19,7 +19,7 @@ _ENTER_SCREEN, _LEAVE_SCREEN = "\x1b[?1049h\x1b[H\x1b[2J\x1b[?25l", "\x1b[?25h\x
 class SplashScreen:
     """The splash screen, fetched and drawn in a thread so that a hung daemon blocks nothing.
 
-    Call `end` or `restore_terminal` before printing anything else.
+    Call `stop_drawing` or `restore_terminal` before printing anything else.
     """
 
     def __init__(self, client: Client, terminal: Terminal) -> None:
@@ -31,7 +31,7 @@ class SplashScreen:
         self._is_painted = False
         # Restore the terminal on these signals until the console installs its own handlers.
         for signum in (signal.SIGTERM, signal.SIGHUP):
-            signal.signal(signum, lambda *_: self._leave())
+            signal.signal(signum, lambda *_: self._restore_and_exit())
         threading.Thread(target=self._paint, daemon=True).start()
 
     def _paint(self) -> None:
@@ -41,7 +41,7 @@ class SplashScreen:
             return  # Show no splash screen; the console reports the error itself.
         size = shutil.get_terminal_size()
         terminal = Terminal(
-            width=size.columns, colour=self._terminal.colour, unicode=self._terminal.unicode
+            width=size.columns, colour=self._terminal.has_colour, unicode=self._terminal.unicode
         )
         lines = status_page(status, terminal)[: size.lines - 1]
         with self._lock:
@@ -50,18 +50,18 @@ class SplashScreen:
                 sys.stdout.write(_ENTER_SCREEN + "\r\n".join(lines))
                 sys.stdout.flush()
 
-    def _leave(self) -> None:
+    def _restore_and_exit(self) -> None:
         self.restore_terminal()
         os._exit(0)
 
-    def end(self) -> None:
+    def stop_drawing(self) -> None:
         """Stop drawing and hand the screen to the console, which restores it on exit."""
         with self._lock:
             self._has_ended = True
 
     def restore_terminal(self) -> None:
         """Restore the terminal when the console will not start."""
-        self.end()
+        self.stop_drawing()
         if self._is_painted:
             sys.stdout.write(_LEAVE_SCREEN)
             sys.stdout.flush()

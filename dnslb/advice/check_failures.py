@@ -13,7 +13,7 @@ from dnslb.model.checks.check_failure_reason import Cause
 _FAILURES_SHOWN_MAX = 3
 
 
-def client_certificate_expiry(path: str, expires_wall: float) -> str:
+def client_cert_expiry_warning(path: str, expires_wall: float) -> str:
     """Return the warning for a check's client certificate that expires soon or has expired."""
     expiry = datetime.fromtimestamp(expires_wall, UTC)
     return (
@@ -45,8 +45,8 @@ def describe_detection_failure(name: str, results: Iterable[DetectionResult]) ->
     by_host: dict[str, list[str]] = {}
     for result in results:
         by_host.setdefault(result.host, []).append(str(result))
-    rows = [f"{host}: {', '.join(texts)}" for host, texts in by_host.items()]
-    text = "; ".join(rows[:_FAILURES_SHOWN_MAX]) + and_more(len(rows) - _FAILURES_SHOWN_MAX, "; ")
+    lines = [f"{host}: {', '.join(result_texts)}" for host, result_texts in by_host.items()]
+    text = "; ".join(lines[:_FAILURES_SHOWN_MAX]) + and_more(len(lines) - _FAILURES_SHOWN_MAX, "; ")
     return (
         f"cannot auto-detect a health check for {name}, because no server returns a usable HTTP "
         f"response ({text})"
@@ -67,17 +67,17 @@ def detection_failure_advice(results: Iterable[DetectionResult]) -> str:
     for result in results:
         if result.cause is not None:
             return cause_advice(result.cause)
-    kinds = {result.problem.kind for result in results if result.problem is not None}
-    statuses = {item.status or (item.problem.status if item.problem else 0) for item in results}
-    if statuses & BAD_HOST_CODES:
+    problem_kinds = {result.problem.kind for result in results if result.problem is not None}
+    status_codes = {r.status or (r.problem.status if r.problem else 0) for r in results}
+    if status_codes & BAD_HOST_CODES:
         return (
             "if the servers do not know this host name, add it to their configuration or set "
             "host-header; if they reject only this path, set path to a page that works"
         )
-    if max(statuses, default=0) >= 500:
+    if max(status_codes, default=0) >= 500:
         return "check the servers' logs: they return an HTTP error"
-    for kind, advice in _CERTIFICATE_ADVICE.items():
-        if kind in kinds:
+    for problem_kind, advice in _CERTIFICATE_ADVICE.items():
+        if problem_kind in problem_kinds:
             return advice
     if any(result.problem and result.problem.status for result in results):
         return "set path to a page that works, or set expect to the status code of a healthy server"
@@ -85,7 +85,7 @@ def detection_failure_advice(results: Iterable[DetectionResult]) -> str:
         return "no action is needed if a TCP check of the port is sufficient"
     host = results[0].host if results else "192.0.2.1"
     host = f"[{host}]" if ":" in host else host
-    hint = "make sure that no firewall blocks the agents; " if "timeout" in kinds else ""
+    hint = "make sure that no firewall blocks the agents; " if "timeout" in problem_kinds else ""
     return (
         f"{hint}if this is not a website, replace the bare address with an endpoint URL such "
         f"as smtp://{host}, tcp://{host}:PORT or ping://{host}"

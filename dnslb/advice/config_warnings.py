@@ -27,12 +27,12 @@ class ConfigWarning(NamedTuple):
 
 
 def find_config_warnings(
-    lb: LoadBalancer, addresses: Iterable[str], names: Container[str]
+    lb: LoadBalancer, addresses: Iterable[str], managed_names: Container[str]
 ) -> Iterator[ConfigWarning]:
     """Yield the configuration warnings for one load balancer.
 
-    ``addresses`` are the addresses that it will publish; ``names`` are the names of all load
-    balancers.
+    ``addresses`` are the addresses that it will publish; ``managed_names`` are the names of all
+    load balancers.
     """
     if address := next((address for address in addresses if address in LOCAL_ONLY_ADDRESSES), None):
         yield ConfigWarning(
@@ -55,7 +55,7 @@ def find_config_warnings(
     for source in lb.sources:
         host = source.place.removesuffix(".")
         source_addrs = [p.address for p in source.patterns if p.address != ANY_ADDRESS]
-        if host in names and source_addrs:
+        if host in managed_names and source_addrs:
             yield ConfigWarning(
                 Kind.CIRCULAR_CHECK,
                 f"the health check of {source_addrs[0]} for {lb.name} may reach the wrong server, "

@@ -21,12 +21,12 @@ def long_ttl(name: str, policy: Policy, ttl: int, provider_ttl_min: int) -> Conf
         return None
     effect = f"{name} has a TTL of {ttl} s, so a failover can take that long to reach clients"
     if ttl <= provider_ttl_min:
-        sentence = f"{effect}; the provider allows no lower TTL"
-        return ConfigWarning(LONG_TTL, sentence, f"to accept this, set ttl = {ttl} in its table")
+        message = f"{effect}; the provider allows no lower TTL"
+        return ConfigWarning(LONG_TTL, message, f"to accept this, set ttl = {ttl} in its table")
     if not policy.keeps_ttl:
         return None
-    step = (
+    next_step = (
         f"to lower it, set ttl = {max(Policy().ttl, provider_ttl_min)} in its table, or at the "
         "top of the configuration file for all names"
     )
-    return ConfigWarning(LONG_TTL, effect, step)
+    return ConfigWarning(LONG_TTL, effect, next_step)

@@ -24,18 +24,18 @@ LOGIN_ADVICE = (
 )
 
 
-def describe_origin(note: OriginNote, endpoints: str, status: int = 0) -> str:
-    """Return a sentence that says what produced the HTTP response of ``endpoints``, such as a
+def describe_origin(origin: OriginNote, urls_text: str, status: int = 0) -> str:
+    """Return a sentence that says what produced the HTTP response of ``urls_text``, such as a
     cache.
     """
-    return f"the {f'{status} ' if status else ''}response of {endpoints} {_ORIGIN_TEXTS[note]}"
+    return f"the {f'{status} ' if status else ''}response of {urls_text} {_ORIGIN_TEXTS[origin]}"
 
 
-def origin_advice(note: OriginNote, monitors: Collection[Monitor], status: int = 0) -> str:
+def origin_advice(origin: OriginNote, monitors: Collection[Monitor], status: int = 0) -> str:
     """Return how to make ``monitors`` reach the application, beyond what they already do."""
     is_auto_detected = all(map(is_page_check, monitors))
     paths = [monitor.path or "/" for monitor in monitors if not is_options_check(monitor)]
-    if note in ("cache", "stale"):
+    if origin in ("cache", "stale"):
         if not is_auto_detected or not paths or any(map(has_unique_query, paths)):
             return "exclude the checked path from caching, or check a path that is not cached"
         tip = f'set path = "{with_unique_query(paths[0])}" to add a cache-busting query string'
@@ -45,7 +45,9 @@ def origin_advice(note: OriginNote, monitors: Collection[Monitor], status: int =
             'set options-path = "/" to also send an OPTIONS request, which most caches forward; '
             f"alternatively, {tip}"
         )
-    login_hint = "correct the check's credentials" if any(map(_logs_in, monitors)) else LOGIN_ADVICE
+    login_hint = (
+        "correct the check's credentials" if any(map(_has_auth, monitors)) else LOGIN_ADVICE
+    )
     if status == 401:
         return login_hint
     advice = "unless the site is static, check a path that the application answers"
@@ -54,10 +56,10 @@ def origin_advice(note: OriginNote, monitors: Collection[Monitor], status: int =
             'unless the site is static, set path to a page of the application, such as "/health"'
         )
     # Agents do not report the status, so the response may be a 401.
-    return f"{advice}; behind a login, {login_hint}" if note == "proxy" and not status else advice
+    return f"{advice}; behind a login, {login_hint}" if origin == "proxy" and not status else advice
 
 
-def _logs_in(monitor: Monitor) -> bool:
+def _has_auth(monitor: Monitor) -> bool:
     headers = monitor.http.headers if monitor.http else ()
     return any(name.lower() == "authorization" for name, _ in headers)
 
@@ -74,18 +76,18 @@ class PassingCheck(NamedTuple):
 
     address: str
     monitor: Monitor
-    note: OriginNote | None
+    origin: OriginNote | None
     status: int = 0
     """The HTTP status code; 0 if unknown."""
 
 
-def unreached_applications(checks: Iterable[PassingCheck]) -> list[PassingCheck]:
+def checks_not_reaching_app(checks: Iterable[PassingCheck]) -> list[PassingCheck]:
     """Return the passing checks whose responses evidently do not come from the application.
 
     A check is left out if another check of the same address seems to reach the application.
     """
     checks = list(checks)
-    reached_addresses = {check.address for check in checks if check.note is None}
+    reached_addresses = {check.address for check in checks if check.origin is None}
     return [check for check in checks if check.address not in reached_addresses]
 
 
@@ -97,9 +99,9 @@ def summarize_origins(checks: Iterable[PassingCheck]) -> Iterator[tuple[OriginNo
     """
     groups: dict[tuple[OriginNote, int, bool], dict[Monitor, None]] = {}
     for check in checks:
-        if check.note is not None:
-            key = check.note, check.status, is_page_check(check.monitor)
-            groups.setdefault(key, {})[check.monitor] = None
+        if check.origin is not None:
+            group_key = check.origin, check.status, is_page_check(check.monitor)
+            groups.setdefault(group_key, {})[check.monitor] = None
     for (note, status, _), monitors in groups.items():
         first_url, *extras = dict.fromkeys(map(checked_url, monitors))
         urls = f"{first_url} (and {plural(len(extras), 'other URL')})" if extras else first_url

@@ -28,9 +28,9 @@ from dnslb.model.votes.health import UNKNOWN, UP, Report
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock
 from dnslb.net.watchable import Watchable
-from dnslb.ports import Source
+from dnslb.ports import ReportSource
 from dnslb.sources.receiver.codec import (
-    FORCE_RECHECK,
+    FORCE_PREFIX,
     SEND_REPORT,
     FetchedMonitorList,
     parse_monitors,
@@ -40,7 +40,7 @@ from dnslb.sources.receiver.codec import (
 T = TypeVar("T")
 NEVER = math.inf
 BACKOFF = Backoff(initial_s=0.5, max_s=10.0)
-PROBLEMS_NAMED_MAX = 5
+PROBLEMS_LOGGED_MAX = 5
 INLINE_PARSE_BYTES_MAX = 64 * 1024
 """A larger monitor list is parsed in a thread, so that checks keep running."""
 
@@ -58,10 +58,10 @@ class _UpstreamVotes(NamedTuple):
     """
 
 
-def _reindexed(values: Mapping[int, T], indices: Sequence[int | None]) -> dict[int, T]:
-    """Convert the keys of ``values`` from a report's monitor indices to an upstream's."""
-    pairs = enumerate(indices) if values else ()
-    return {i: values[j] for i, j in pairs if j is not None and j in values}
+def _reindex(values_by_index: Mapping[int, T], indices: Sequence[int | None]) -> dict[int, T]:
+    """Convert the keys of ``values_by_index`` from a report's monitor indices to an upstream's."""
+    pairs = enumerate(indices) if values_by_index else ()
+    return {i: values_by_index[j] for i, j in pairs if j is not None and j in values_by_index}
 
 
 class UpstreamSession:
@@ -72,7 +72,7 @@ class UpstreamSession:
 
     def __init__(self, upstream: Upstream, *, interval_s: float) -> None:
         self.upstream = upstream
-        self.announced: FetchedMonitorList | None = None
+        self.check_list: FetchedMonitorList | None = None
         # When the monitor list is next due to be fetched.
         self.sync_at_mono = 0.0
         # When the votes are next due to be posted, even if unchanged.
@@ -85,7 +85,7 @@ class UpstreamSession:
         self._list_response: MonitorListResponse | None = None
         self._posted: _UpstreamVotes | None = None
         self._index_cache: tuple[MonitorList, MonitorList, list[int | None]] | None = None
-        self._failures: dict[str, str] = {}
+        self._errors_by_operation: dict[str, str] = {}
 
     @property
     def name(self) -> str:
@@ -93,24 +93,24 @@ class UpstreamSession:
 
     @property
     def is_working(self) -> bool:
-        return self.announced is not None and not self._failures
+        return self.check_list is not None and not self._errors_by_operation
 
     def status_line(self) -> str | None:
         """Return a one-line status of this upstream; None if it has not been contacted yet."""
-        for failure in self._failures.values():
+        for failure in self._errors_by_operation.values():
             return failure
-        if self.announced is None:
+        if self.check_list is None:
             return None
         activity = "reporting on" if self.post_count else "no report sent yet for"
-        return f"{self.name}: {activity} {plural(len(self.announced.monitors), 'health check')}"
+        return f"{self.name}: {activity} {plural(len(self.check_list.monitors), 'health check')}"
 
-    async def sync(self) -> bool:
+    async def sync_monitors(self) -> bool:
         """Fetch the monitor list and return whether it changed. Raises `UpstreamError`."""
         with self._logging_failures("fetch the health checks from"):
-            return await self._sync()
+            return await self._sync_monitors()
 
-    async def _sync(self) -> bool:
-        response = await self.upstream.fetch()
+    async def _sync_monitors(self) -> bool:
+        response = await self.upstream.fetch_monitors()
         if response.supports_rechecks:
             self.supports_rechecks.set()
         if response == self._list_response:
@@ -128,17 +128,17 @@ class UpstreamSession:
             raise UpstreamError(message, was_reached=True) from error
         self._list_response = response
         self._posted = None
-        if self.announced is not None and fetched_list.monitors == self.announced.monitors:
+        if self.check_list is not None and fetched_list.monitors == self.check_list.monitors:
             # Keep the existing monitor list object, because the prober treats a new object as a
             # changed list.
-            fetched_list = replace(fetched_list, monitors=self.announced.monitors)
-        self.announced = fetched_list
+            fetched_list = replace(fetched_list, monitors=self.check_list.monitors)
+        self.check_list = fetched_list
         format_note = "" if fetched_list.is_rich else " (in the Go healthd's format)"
-        checks = plural(len(fetched_list.monitors), "health check")
-        log.info("received %s from %s%s", checks, self.name, format_note)
-        for problem in fetched_list.problems[:PROBLEMS_NAMED_MAX]:
+        check_count_text = plural(len(fetched_list.monitors), "health check")
+        log.info("received %s from %s%s", check_count_text, self.name, format_note)
+        for problem in fetched_list.problems[:PROBLEMS_LOGGED_MAX]:
             log.warning("%s: %s", self.name, problem)
-        if (overflow := len(fetched_list.problems) - PROBLEMS_NAMED_MAX) > 0:
+        if (overflow := len(fetched_list.problems) - PROBLEMS_LOGGED_MAX) > 0:
             log.warning(
                 "%s: this agent skips %d more health checks that it cannot run", self.name, overflow
             )
@@ -146,10 +146,10 @@ class UpstreamSession:
 
     def monitors_by_ids(self, ids: Sequence[str]) -> list[Monitor]:
         """Return the monitors with the given ids in this upstream's list, skipping unknown ids."""
-        assert self.announced is not None
-        monitors = self.announced.monitors.monitors
-        index = dict(zip(self.announced.ids, self.announced.entries, strict=False))
-        return [monitors[i] for id_ in ids if (i := index.get(id_)) is not None]
+        assert self.check_list is not None
+        monitors = self.check_list.monitors.monitors
+        index_by_id = dict(zip(self.check_list.ids, self.check_list.monitor_indexes, strict=False))
+        return [monitors[i] for monitor_id in ids if (i := index_by_id.get(monitor_id)) is not None]
 
     def on_upstream_restarted(self) -> None:
         """Make the monitor list and the votes due, because the upstream has lost our report."""
@@ -158,10 +158,10 @@ class UpstreamSession:
 
     def has_unposted_results(self, report: Report | None) -> bool:
         """Return whether ``report`` contains results that have not been posted to this upstream."""
-        if self.announced is None or report is None:
+        if self.check_list is None or report is None:
             return False
-        votes = self._votes_for_upstream(self.announced, report)
-        prev = self._posted or _UpstreamVotes(bytes(len(self.announced.monitors)), votes.complete)
+        votes = self._votes_for_upstream(self.check_list, report)
+        prev = self._posted or _UpstreamVotes(bytes(len(self.check_list.monitors)), votes.complete)
         return votes[:2] != prev[:2] or not votes.suspect_indices <= prev.suspect_indices
 
     async def post(self, report: Report | None) -> None:
@@ -169,34 +169,34 @@ class UpstreamSession:
 
         Raises `UpstreamError`.
         """
-        fetched_list = self.announced
+        fetched_list = self.check_list
         assert fetched_list is not None
-        view = _UpstreamVotes(bytes(len(fetched_list.monitors)), False)
+        snapshot = _UpstreamVotes(bytes(len(fetched_list.monitors)), False)
         indices: list[int | None] = []
         if report is not None:
-            view = self._votes_for_upstream(fetched_list, report)
+            snapshot = self._votes_for_upstream(fetched_list, report)
             indices = self._report_indices(fetched_list, report)
         posted_votes = self._posted
         changes = set()
-        if posted_votes is not None and posted_votes.votes != view.votes:
-            pairs = zip(view.votes, posted_votes.votes, strict=True)
-            changes = {i for i, (vote, posted_vote) in enumerate(pairs) if vote != posted_vote}
+        if posted_votes is not None and posted_votes.votes != snapshot.votes:
+            vote_pairs = zip(snapshot.votes, posted_votes.votes, strict=True)
+            changes = {i for i, (vote, posted_vote) in enumerate(vote_pairs) if vote != posted_vote}
         body = write_statuses(
             fetched_list,
-            view.votes,
-            _reindexed(report.reasons, indices) if report else {},
+            snapshot.votes,
+            _reindex(report.reasons, indices) if report else {},
             changed_indexes=changes,
-            is_complete=view.complete,
-            expiries=_reindexed(report.expiring, indices) if report else {},
-            origins=_reindexed(report.origins, indices) if report else {},
+            is_complete=snapshot.complete,
+            expiries=_reindex(report.expiring, indices) if report else {},
+            origins=_reindex(report.origins, indices) if report else {},
             has_reasons=self._list_response is not None and self._list_response.accepts_reasons,
         )
         with self._logging_failures("send reports to"):
-            await self.upstream.post(body, rich=fetched_list.is_rich)
-        self._posted = view
+            await self.upstream.post_statuses(body, rich=fetched_list.is_rich)
+        self._posted = snapshot
         self.post_count += 1
         log.debug(
-            "%s accepted %d check results, %d changed", self.name, len(view.votes), len(changes)
+            "%s accepted %d check results, %d changed", self.name, len(snapshot.votes), len(changes)
         )
 
     @contextlib.contextmanager
@@ -209,33 +209,33 @@ class UpstreamSession:
         try:
             yield
         except UpstreamError as error:
-            if self._failures.get(operation) != str(error):
+            if self._errors_by_operation.get(operation) != str(error):
                 log.warning("cannot %s %s; retrying", operation, error)
-            self._failures[operation] = str(error)
+            self._errors_by_operation[operation] = str(error)
             raise
-        if self._failures.pop(operation, None) is not None:
+        if self._errors_by_operation.pop(operation, None) is not None:
             log.info("recovered; now able to %s %s", operation, self.name)
 
-    def _votes_for_upstream(self, announced: FetchedMonitorList, report: Report) -> _UpstreamVotes:
+    def _votes_for_upstream(self, check_list: FetchedMonitorList, report: Report) -> _UpstreamVotes:
         votes, reasons = report.votes, report.reasons
-        if report.monitors is announced.monitors:
-            suspect_indices = [i for i in reasons if votes[i] == UP] if announced.is_rich else ()
+        if report.monitors is check_list.monitors:
+            suspect_indices = [i for i in reasons if votes[i] == UP] if check_list.is_rich else ()
             return _UpstreamVotes(votes, report.complete, frozenset(suspect_indices))
-        index = self._report_indices(announced, report)
-        suspects = {j for j in reasons if votes[j] == UP} if announced.is_rich else set()
+        index = self._report_indices(check_list, report)
+        suspects = {j for j in reasons if votes[j] == UP} if check_list.is_rich else set()
         return _UpstreamVotes(
             bytes([UNKNOWN if j is None else votes[j] for j in index]),
             report.complete and None not in index,
             frozenset(i for i, j in enumerate(index) if j in suspects) if suspects else frozenset(),
         )
 
-    def _report_indices(self, announced: FetchedMonitorList, report: Report) -> list[int | None]:
+    def _report_indices(self, check_list: FetchedMonitorList, report: Report) -> list[int | None]:
         """Return the index in ``report`` of each monitor in the upstream's list; None if absent."""
         cache = self._index_cache
-        if cache is None or cache[0] is not report.monitors or cache[1] is not announced.monitors:
-            index_of = report.monitors.index_of
-            indices = [index_of.get(monitor) for monitor in announced.monitors.monitors]
-            cache = self._index_cache = (report.monitors, announced.monitors, indices)
+        if cache is None or cache[0] is not report.monitors or cache[1] is not check_list.monitors:
+            index_by_monitor = report.monitors.index_of
+            indices = [index_by_monitor.get(monitor) for monitor in check_list.monitors.monitors]
+            cache = self._index_cache = (report.monitors, check_list.monitors, indices)
         return cache[2]
 
 
@@ -296,7 +296,7 @@ class ResolvedUpstream:
         self._cancel_scopes: dict[str, trio.CancelScope] = {}
         self._missed_lookups: dict[str, int] = {}
         self._skipped_count = 0
-        self._failure: str | None = None
+        self._lookup_error: str | None = None
         self._lookup_requested = trio.Event()
 
     @property
@@ -305,8 +305,8 @@ class ResolvedUpstream:
 
     def status_lines(self) -> Iterator[str]:
         """Yield a status line for each lookup problem and each address that has been contacted."""
-        if self._failure is not None:
-            yield self._failure
+        if self._lookup_error is not None:
+            yield self._lookup_error
         for session in self._sessions.values():
             if line := session.status_line():
                 yield line
@@ -324,22 +324,22 @@ class ResolvedUpstream:
 
         Each address gets a session, and ``serve`` runs as a task for each session.
         """
-        failures = 0
+        failure_count = 0
         async with trio.open_nursery() as nursery:
             while True:
                 self._lookup_requested = trio.Event()
                 try:
                     addresses = await self._resolve(self._host)
                 except ResolutionError as error:
-                    failures += 1
-                    self._note_failure(error)
+                    failure_count += 1
+                    self._record_lookup_failure(error)
                 else:
-                    failures = 0
-                    self._note_resolved()
+                    failure_count = 0
+                    self._clear_lookup_failure()
                     for address in self._update_sessions(addresses):
                         nursery.start_soon(self._run_session, address, serve)
-                if failures and not self._sessions:
-                    await trio.sleep(BACKOFF.delay_s(failures, self._jitter()))
+                if failure_count and not self._sessions:
+                    await trio.sleep(BACKOFF.delay_s(failure_count, self._jitter()))
                     continue
                 await trio.sleep(LOOKUP_INTERVAL_S_MIN)
                 with trio.move_on_after(RESOLVE_INTERVAL_S - LOOKUP_INTERVAL_S_MIN):
@@ -363,21 +363,21 @@ class ResolvedUpstream:
             address: 0 if address in addresses else self._missed_lookups.get(address, 0) + 1
             for address in self._sessions
         }
-        for address, absences in self._missed_lookups.items():
-            if absences >= (MISSED_LOOKUPS_MAX if self._sessions[address].is_working else 2):
+        for address, miss_count in self._missed_lookups.items():
+            if miss_count >= (MISSED_LOOKUPS_MAX if self._sessions[address].is_working else 2):
                 log.info("%s: %s is no longer in DNS; stopped reporting to it", self.url, address)
                 del self._sessions[address]
                 self._cancel_scopes.pop(address).cancel()
         new_ips = [address for address in dict.fromkeys(addresses) if address not in self._sessions]
-        additions = new_ips[: max(0, ADDRESSES_MAX - len(self._sessions))]
-        for address in additions:
+        added_ips = new_ips[: max(0, ADDRESSES_MAX - len(self._sessions))]
+        for address in added_ips:
             log.info("%s: reporting to %s", self.url, address)
             self._sessions[address] = self._open_session(address)
             self._cancel_scopes[address] = trio.CancelScope()
-        previous_count, self._skipped_count = self._skipped_count, len(new_ips) - len(additions)
+        previous_count, self._skipped_count = self._skipped_count, len(new_ips) - len(added_ips)
         if self._skipped_count and self._skipped_count != previous_count:
             log.warning("%s", self._skipped_message())
-        return additions
+        return added_ips
 
     def _skipped_message(self) -> str:
         return (
@@ -385,22 +385,22 @@ class ResolvedUpstream:
             f"addresses; the limit is {ADDRESSES_MAX} addresses per host name"
         )
 
-    def _note_failure(self, error: ResolutionError) -> None:
-        count = len(self._sessions)
+    def _record_lookup_failure(self, error: ResolutionError) -> None:
+        ip_count = len(self._sessions)
         consequence = (
-            f"reporting to the previously resolved {'address' if count == 1 else 'addresses'}"
-            if count
+            f"reporting to the previously resolved {'address' if ip_count == 1 else 'addresses'}"
+            if ip_count
             else "no reports are sent"
         )
         message = f"{self.url}: the host name cannot be resolved ({error}); {consequence} meanwhile"
-        if message != self._failure:
+        if message != self._lookup_error:
             log.warning("%s", message)
-        self._failure = message
+        self._lookup_error = message
 
-    def _note_resolved(self) -> None:
-        if self._failure is not None:
+    def _clear_lookup_failure(self) -> None:
+        if self._lookup_error is not None:
             log.info("%s: the host name resolves again", self.url)
-        self._failure = None
+        self._lookup_error = None
 
 
 log = logging.getLogger(__name__)
@@ -425,7 +425,7 @@ class HealthAgent:
     def __init__(
         self,
         sessions: Sequence[UpstreamSession],
-        source: Source,
+        source: ReportSource,
         clock: Clock,
         *,
         groups: Sequence[ResolvedUpstream] = (),
@@ -475,7 +475,7 @@ class HealthAgent:
 
     async def _serve_with_retries(self, group: ResolvedUpstream, session: UpstreamSession) -> None:
         """Report to one upstream forever, retrying with back-off (mode "all")."""
-        failures = 0
+        failure_count = 0
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._poll_recheck_requests, session)
             while True:
@@ -484,54 +484,55 @@ class HealthAgent:
                 with contextlib.suppress(UpstreamError):
                     await self._serve(session)
                 group.request_lookup()
-                failures = failures + 1 if session.post_count == posts_before else 1
-                await trio.sleep(BACKOFF.delay_s(failures, self._jitter()))
+                failure_count = failure_count + 1 if session.post_count == posts_before else 1
+                await trio.sleep(BACKOFF.delay_s(failure_count, self._jitter()))
 
     async def _serve_with_failover(self) -> None:
         """Report to the first working upstream, and fail over to the next (mode "first")."""
-        sessions, index, failures = self._sessions, 0, 0
+        sessions, index, failure_count = self._sessions, 0, 0
         while True:
             session = sessions[index]
             posts_before = session.post_count
-            failback = await self._serve_until_failback(session, sessions[:index])
-            if failback is not None:
-                log.info("switching back to the preferred upstream %s", sessions[failback].name)
-                index, failures = failback, 0
+            failback_idx = await self._serve_until_failback(session, sessions[:index])
+            if failback_idx is not None:
+                log.info("switching back to the preferred upstream %s", sessions[failback_idx].name)
+                index, failure_count = failback_idx, 0
                 continue
-            failures = failures + 1 if session.post_count == posts_before else 1
+            failure_count = failure_count + 1 if session.post_count == posts_before else 1
             index = (index + 1) % len(sessions)
-            rounds, remainder = divmod(failures, len(sessions))
+            rounds, remainder = divmod(failure_count, len(sessions))
             if rounds and not remainder:
                 await trio.sleep(BACKOFF.delay_s(rounds, self._jitter()))
 
     async def _serve_until_failback(
-        self, session: UpstreamSession, preferred: Sequence[UpstreamSession]
+        self, session: UpstreamSession, preferred_sessions: Sequence[UpstreamSession]
     ) -> int | None:
         """Report to ``session`` until it fails or a preferred upstream recovers.
 
-        Returns the index of the recovered upstream in ``preferred``, or None after a failure.
+        Returns the index of the recovered upstream in ``preferred_sessions``, or None after a
+        failure.
         """
-        failback: int | None = None
+        failback_idx: int | None = None
 
-        async def poll_preferred() -> None:
-            nonlocal failback
+        async def poll_preferred_upstreams() -> None:
+            nonlocal failback_idx
             while True:
                 await trio.sleep(FAILBACK_INTERVAL_S)
-                for i, candidate in enumerate(preferred):
+                for i, candidate in enumerate(preferred_sessions):
                     with contextlib.suppress(UpstreamError):
-                        await candidate.sync()
-                        failback = i
+                        await candidate.sync_monitors()
+                        failback_idx = i
                         nursery.cancel_scope.cancel()
                         return
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._poll_recheck_requests, session)
-            if preferred:
-                nursery.start_soon(poll_preferred)
+            if preferred_sessions:
+                nursery.start_soon(poll_preferred_upstreams)
             with contextlib.suppress(UpstreamError):
                 await self._serve(session)
             nursery.cancel_scope.cancel()
-        return failback
+        return failback_idx
 
     # ---------------------------------------------------------------------------- one upstream
 
@@ -539,8 +540,8 @@ class HealthAgent:
         """Keep fetching the list and posting votes, until a failure raises `UpstreamError`."""
         while True:
             now_mono = self._clock.now().mono
-            if session.announced is None or now_mono >= session.sync_at_mono:
-                await self._sync(session)
+            if session.check_list is None or now_mono >= session.sync_at_mono:
+                await self._sync_monitors(session)
             self._update_monitors(session)
             revision, report = self._latest_report.revision, self._latest_report.value
             has_changes = session.has_unposted_results(report)
@@ -559,41 +560,41 @@ class HealthAgent:
         it fails, the regular checks and reports still do both.
         """
         await session.supports_rechecks.wait()
-        listener, failures = session.upstream.new_long_poll_client(), 0
+        poll_client, failure_count = session.upstream.new_long_poll_client(), 0
         try:
             while True:
                 try:
-                    ids = await listener.poll_rechecks()
+                    ids = await poll_client.poll_rechecks()
                 except UpstreamError as error:
                     log.debug("%s", error)
-                    failures += 1
-                    await trio.sleep(BACKOFF.delay_s(failures, self._jitter()))
+                    failure_count += 1
+                    await trio.sleep(BACKOFF.delay_s(failure_count, self._jitter()))
                     continue
-                failures = 0
+                failure_count = 0
                 if SEND_REPORT in ids:
                     session.on_upstream_restarted()
                     self._latest_report.set(self._latest_report.value)  # Wakes `_serve`.
                 self._recheck_if_up(session.monitors_by_ids(ids))
                 forced_ids = [
-                    id_.removeprefix(FORCE_RECHECK) for id_ in ids if id_.startswith(FORCE_RECHECK)
+                    id_.removeprefix(FORCE_PREFIX) for id_ in ids if id_.startswith(FORCE_PREFIX)
                 ]
                 self._recheck(session.monitors_by_ids(forced_ids))
                 await trio.sleep(POST_GAP_S)
         finally:
-            await listener.aclose()
+            await poll_client.aclose()
 
-    async def _sync(self, session: UpstreamSession) -> None:
+    async def _sync_monitors(self, session: UpstreamSession) -> None:
         """Fetch the monitor list from the upstream.
 
         Raises `UpstreamError` on failure, unless the upstream did respond and an earlier list can
         still be used.
         """
         try:
-            await session.sync()
+            await session.sync_monitors()
         except UpstreamError as error:
             # If the upstream responded with an invalid monitor list, keep the previous list and go
             # on: the upstream may still accept our votes.
-            if session.announced is None or not error.was_reached:
+            if session.check_list is None or not error.was_reached:
                 raise
         session.sync_at_mono = self._clock.now().mono + self._sync_interval_s
         if session.post_at_mono == NEVER:
@@ -604,11 +605,11 @@ class HealthAgent:
         """Set the monitors to check: this upstream's list or, in mode "all", the union of all
         lists.
         """
-        active = [s for group in self._resolved_upstreams for s in group.sessions] or [session]
-        lists = [item.announced.monitors for item in active if item.announced is not None]
-        if [id(item) for item in lists] == [id(item) for item in self._active_monitor_lists]:
+        sessions = [s for group in self._resolved_upstreams for s in group.sessions] or [session]
+        check_lists = [s.check_list.monitors for s in sessions if s.check_list is not None]
+        if [id(m) for m in check_lists] == [id(m) for m in self._active_monitor_lists]:
             return
-        self._active_monitor_lists = lists
-        merged_list = lists[0] if len(lists) == 1 else MonitorList.union(lists)
+        self._active_monitor_lists = check_lists
+        merged_list = check_lists[0] if len(check_lists) == 1 else MonitorList.union(check_lists)
         if merged_list is not self._monitors.value and merged_list != self._monitors.value:
             self._monitors.set(merged_list)

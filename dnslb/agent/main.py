@@ -21,7 +21,7 @@ from pathlib import Path
 import trio
 
 from dnslb import __version__
-from dnslb.advice.check_failures import client_certificate_expiry
+from dnslb.advice.check_failures import client_cert_expiry_warning
 from dnslb.agent.agent import HealthAgent, ResolvedUpstream, UpstreamSession
 from dnslb.agent.options import HELP_PAGE, Options, read_options
 from dnslb.agent.upstream import Upstream
@@ -34,7 +34,7 @@ from dnslb.control.metrics.server import HTTP_LIMITS, make_agent_handler
 from dnslb.errors import InvalidValue, LocalError, leaf_exceptions
 from dnslb.net.clock import Clock, wall_s
 from dnslb.net.http.server import HttpServer
-from dnslb.net.listeners import bound_port, join_address, open_tcp
+from dnslb.net.listeners import bound_port, join_address, open_tcp_listeners
 from dnslb.net.system.fd_limit_and_malloc import raise_descriptor_limit
 from dnslb.net.system.journald import JournaldFormatter, is_journald_stream, print_error
 from dnslb.net.system.log_queue import queued_stderr
@@ -55,28 +55,28 @@ def run(argv: Sequence[str]) -> int:
     if requests_help(argv):
         print(HELP_PAGE.render())
         return 0
-    findings = ProblemCollector()
-    options = read_options(argv, socket.gethostname(), findings)
-    context = _load_tls_files(options.tls, findings)
+    problems = ProblemCollector()
+    options = read_options(argv, socket.gethostname(), problems)
+    tls_context = _load_tls_files(options.tls, problems)
     certificate = None
     try:
         certificate = read_client_certificate(options.client_crt, options.client_key)
     except InvalidValue as error:
-        findings.error("", str(error))
-    if context is None or findings.has_errors:
-        return _print_errors(list(map(str, findings.problems)))
+        problems.error("", str(error))
+    if tls_context is None or problems.has_errors:
+        return _print_errors(list(map(str, problems.problems)))
     with queued_stderr():
         _set_up_logging(options)
-        return _start(options, context, TrustStore(agent_certificate=certificate), findings)
+        return _run_agent(options, tls_context, TrustStore(agent_certificate=certificate), problems)
 
 
-def _start(
-    options: Options, context: ReloadingContext, trust_store: TrustStore, findings: ProblemCollector
+def _run_agent(
+    options: Options, tls_ctx: ReloadingContext, trust_store: TrustStore, problems: ProblemCollector
 ) -> int:
     """Log the startup warnings, run the agent until it stops, and return its exit code."""
     log.info("dnslb %s starting as an agent", __version__)
     raise_descriptor_limit()
-    for warning in findings.warnings:
+    for warning in problems.warnings:
         log.warning("%s", warning)
     if options.tls.key is not None and is_world_readable(options.tls.key):
         log.warning("--key: %s", world_readable_warning(options.tls.key))
@@ -89,24 +89,24 @@ def _start(
         )
     errors: list[str] = []
     try:
-        trio.run(_run, options, context, trust_store)
-    except* LocalError as group:
-        errors += [str(error) for error in leaf_exceptions(group)]
+        trio.run(_run, options, tls_ctx, trust_store)
+    except* LocalError as error_group:
+        errors += [str(error) for error in leaf_exceptions(error_group)]
     return _print_errors(errors) if errors else 0
 
 
-async def _run(options: Options, context: ReloadingContext, trust: TrustStore) -> None:
+async def _run(options: Options, tls_context: ReloadingContext, trust: TrustStore) -> None:
     clock, notifier = Clock(), SystemdNotifier.from_environment()
 
     def open_session(url: str, address: str | None = None) -> UpstreamSession:
-        upstream = Upstream(url, options.name, context.context, address=address)
+        upstream = Upstream(url, options.name, tls_context.context, address=address)
         return UpstreamSession(upstream, interval_s=options.interval_s)
 
     reports_to_all = options.mode == "all"
     systemd_state_dir = os.environ.get("STATE_DIRECTORY")
     state_dir = options.state_dir or (Path(systemd_state_dir) if systemd_state_dir else None)
     prober = Prober(
-        options.name, clock=clock, trust=trust, on_late=_LateCheckLogger().note, state_dir=state_dir
+        options.name, clock=clock, trust=trust, on_late=_LateCheckLogger().log, state_dir=state_dir
     )
     agent = HealthAgent(
         [] if reports_to_all else [open_session(url) for url in options.upstreams],
@@ -128,7 +128,7 @@ async def _run(options: Options, context: ReloadingContext, trust: TrustStore) -
             nursery.start_soon(warn_of_expiry, prober)
             log.info("agent %s started", options.name)
             # Readiness does not depend on reaching an upstream; the agent keeps retrying by itself.
-            await notifier.ready_with_retry(agent.status_line())
+            await notifier.notify_ready_with_retry(agent.status_line())
             nursery.start_soon(notifier.run, agent.status_line)
             async for signum in signals:
                 log.info("agent %s is stopping: %s", options.name, signal.Signals(signum).name)
@@ -141,7 +141,7 @@ async def warn_of_expiry(prober: Prober) -> None:
     """Log a daily warning while the checks' client certificate expires soon or has expired."""
     while True:
         for path, expires_wall in (expiries := prober.expiring_client_certificates).items():
-            log.warning("%s", client_certificate_expiry(path, expires_wall))
+            log.warning("%s", client_cert_expiry_warning(path, expires_wall))
         await trio.sleep(DAY_S if expiries else EXPIRY_CHECK_INTERVAL_S)
 
 
@@ -151,9 +151,9 @@ async def _serve_metrics(
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Serve the agent's metrics and health endpoints until cancelled. Raises `ListenError`."""
-    counts = prober.counts
+    check_counts = prober.counts
     counters = Counters(
-        checks=lambda: CheckCounters(counts.started, counts.missed, prober.idle_count)
+        checks=lambda: CheckCounters(check_counts.started, check_counts.missed, prober.idle_count)
     )
     host, port = address
     server = HttpServer(
@@ -162,7 +162,7 @@ async def _serve_metrics(
         on_error=lambda error: log.error("internal error while handling a request", exc_info=error),
     )
     async with contextlib.AsyncExitStack() as stack:
-        listeners = await open_tcp(port, host)
+        listeners = await open_tcp_listeners(port, host)
         for listener in listeners:
             stack.push_async_callback(listener.aclose)
         listen_address = join_address(host, bound_port(listeners[0]))
@@ -176,7 +176,7 @@ class _LateCheckLogger:
     def __init__(self) -> None:
         self._checks_are_late = False
 
-    def note(self, message: str | None) -> None:
+    def log(self, message: str | None) -> None:
         if message is not None and not self._checks_are_late:
             log.warning("%s: give this agent more CPU time, or set a longer interval", message)
         elif message is None and self._checks_are_late:
@@ -190,14 +190,14 @@ def _print_errors(messages: Sequence[str]) -> int:
     return 1
 
 
-def _load_tls_files(files: TlsFiles, findings: ProblemCollector) -> ReloadingContext | None:
+def _load_tls_files(files: TlsFiles, problems: ProblemCollector) -> ReloadingContext | None:
     """Load the TLS files; return None if none are given, or after recording an error."""
     if files == TlsFiles():
         return None
     try:
         return ReloadingContext(files, client_context)
     except TlsError as error:
-        findings.error("", str(error))
+        problems.error("", str(error))
         return None
 
 
@@ -228,9 +228,9 @@ def _format_timestamp(record: logging.LogRecord) -> str:
 
 def _set_up_logging(options: Options) -> None:
     handler = logging.StreamHandler()
-    in_journal = is_journald_stream(handler.stream)
-    formatter = _JsonFormatter() if options.json_logging else _TextFormatter(not in_journal)
-    handler.setFormatter(JournaldFormatter(formatter) if in_journal else formatter)
+    is_journald = is_journald_stream(handler.stream)
+    formatter = _JsonFormatter() if options.json_logging else _TextFormatter(not is_journald)
+    handler.setFormatter(JournaldFormatter(formatter) if is_journald else formatter)
     root = logging.getLogger()
     root.handlers[:] = [handler]
     root.setLevel(logging.INFO)

@@ -33,39 +33,39 @@ from dnslb.net.listeners import split_address
 from dnslb.net.tls import TlsFiles
 
 UPSTREAMS_MAX = 16
-_EXPECTED = "expected https://host[:port]"
+_URL_HINT = "expected https://host[:port]"
 
 
-def _upstream(text: str) -> str:
+def _parse_upstream_url(text: str) -> str:
     """Validate an upstream URL, and return it with "/" as the default path."""
     if "@" in text:
         raise SensitiveValueError(
-            f"{_EXPECTED} without credentials; the value is not shown, because it contains an "
+            f"{_URL_HINT} without credentials; the value is not shown, because it contains an "
             "@ and may include a password"
         )
     if not text.isascii() or not text.isprintable() or " " in text:
-        raise InvalidValue(_EXPECTED)
+        raise InvalidValue(_URL_HINT)
     url = urlsplit(text)
     if not url.hostname or url.port == 0:
-        raise InvalidValue(_EXPECTED)
+        raise InvalidValue(_URL_HINT)
     if url.scheme == "http":
-        raise InvalidValue(f"{_EXPECTED} (agents require mutual TLS)")
+        raise InvalidValue(f"{_URL_HINT} (agents require mutual TLS)")
     if url.scheme != "https":
-        raise InvalidValue(_EXPECTED)
+        raise InvalidValue(_URL_HINT)
     if url.query or url.fragment:
-        raise InvalidValue(f"{_EXPECTED}, without query or fragment")
+        raise InvalidValue(f"{_URL_HINT}, without query or fragment")
     return text if url.path else text + "/"
 
 
-def _seconds(low: float, high: float) -> ValueKind[float]:
+def _seconds_kind(min_s: float, max_s: float) -> ValueKind[float]:
     """Return the flag type for a duration given as a plain number of seconds, as in healthagent."""
 
     def parse(text: str) -> float:
-        if not low <= (value := float(text)) <= high:
+        if not min_s <= (value := float(text)) <= max_s:
             raise ValueError
         return value
 
-    return ValueKind("S", f"{low:g} to {high:g} seconds", parse)
+    return ValueKind("S", f"{min_s:g} to {max_s:g} seconds", parse)
 
 
 def _parse_host_port(text: str) -> tuple[str, int]:
@@ -77,7 +77,7 @@ def _parse_host_port(text: str) -> tuple[str, int]:
         raise SensitiveValueError(str(error)) from error
 
 
-UPSTREAM: ValueKind[str] = ValueKind("URL", "https://host[:port]", _upstream)
+UPSTREAM_URL: ValueKind[str] = ValueKind("URL", "https://host[:port]", _parse_upstream_url)
 AGENT = text_matching("[!-~]{1,253}", "up to 253 printable ASCII characters, no spaces", "NAME")
 HOST_PORT: ValueKind[tuple[str, int]] = ValueKind(
     "HOST:PORT", "host:port with a port from 0 to 65535", _parse_host_port
@@ -91,7 +91,7 @@ class Options:
 
     upstreams: Flag[tuple[str, ...]] = Flag(
         "upstream",
-        repeated(UPSTREAM),
+        repeated(UPSTREAM_URL),
         (),
         "https://host[:port] of the dnslb instance (or Go healthd) to report to; repeatable",
     )
@@ -124,19 +124,19 @@ class Options:
     )
     interval_s: Flag[float] = Flag(
         "interval",
-        _seconds(0.1, 3600),
+        _seconds_kind(0.1, 3600),
         1.0,
         "seconds between health checks, unless dnslb sets an interval (default 1)",
     )
     sync_interval_s: Flag[float] = Flag(
         "sync-interval",
-        _seconds(1, 86400),
+        _seconds_kind(1, 86400),
         30.0,
         "seconds between downloads of the list of health checks (default 30)",
     )
     keep_alive_s: Flag[float] = Flag(
         "keep-alive",
-        _seconds(1, 86400),
+        _seconds_kind(1, 86400),
         30.0,
         "seconds after which an unchanged report is resent (default 30)",
     )
@@ -160,7 +160,7 @@ FLAGS = {flag.name: flag for flag in flags_of(Options)}
 FLAGS_ALLOWING_EMPTY = {flag.name for flag in (Options.mode, Options.metrics)}
 """The flags for which an empty value means the default, so that scripts can pass unset variables.
 """
-_FILES = ((Options.ca, "CA"), (Options.crt, "client certificate"), (Options.key, "client key"))
+_FILE_FLAGS = ((Options.ca, "CA"), (Options.crt, "client certificate"), (Options.key, "client key"))
 # Logging flags that are accepted and ignored. The Go healthagent has them from golang/glog, and its
 # README and container image set -logtostderr.
 _IGNORED_FLAGS: dict[str, Flag[Any]] = {
@@ -182,28 +182,28 @@ HELP_PAGE = HelpPage(
 )
 
 
-def read_options(arguments: Sequence[str], host_name: str, findings: ProblemCollector) -> Options:
-    """Parse the command line and record all errors in ``findings``.
+def read_options(arguments: Sequence[str], host_name: str, problems: ProblemCollector) -> Options:
+    """Parse the command line and record all errors in ``problems``.
 
     Invalid options keep their defaults.
     """
-    parsed_flags = read_arguments(arguments, {**FLAGS, **_IGNORED_FLAGS}, findings)
+    parsed_flags = read_arguments(arguments, {**FLAGS, **_IGNORED_FLAGS}, problems)
     # A mistyped flag must not also be reported as missing.
-    reports_missing = not findings.has_errors
+    should_report_missing = not problems.has_errors
     parsed_flags.setdefault(Options.name.name, RawValue((host_name,), FromFlag(Options.name.name)))
-    upstreams = parsed_flags.get(Options.upstreams.name)
-    if upstreams is None and reports_missing:
-        findings.error("", "missing upstream: expected --upstream https://host[:port]")
-    elif upstreams is not None and (count := len(set(upstreams.raw))) > UPSTREAMS_MAX:
-        findings.error("", f"too many upstreams: got {count}, expected at most {UPSTREAMS_MAX}")
+    raw_upstreams = parsed_flags.get(Options.upstreams.name)
+    if raw_upstreams is None and should_report_missing:
+        problems.error("", "missing upstream: expected --upstream https://host[:port]")
+    elif raw_upstreams is not None and (url_count := len(set(raw_upstreams.items))) > UPSTREAMS_MAX:
+        problems.error("", f"too many upstreams: got {url_count}, expected at most {UPSTREAMS_MAX}")
     values = SettingValues()
     for name, argument in parsed_flags.items():
-        if name in FLAGS and (argument.raw[-1] or name not in FLAGS_ALLOWING_EMPTY):
-            read_value(FLAGS[name], argument, values, {}, findings)
-    for flag, description in _FILES:
-        if reports_missing and not values.is_given(flag):
-            findings.error("", f"missing {description}: expected --{flag.name} FILE")
+        if name in FLAGS and (argument.items[-1] or name not in FLAGS_ALLOWING_EMPTY):
+            read_value(FLAGS[name], argument, values, {}, problems)
+    for flag, description in _FILE_FLAGS:
+        if should_report_missing and not values.is_given(flag):
+            problems.error("", f"missing {description}: expected --{flag.name} FILE")
     if (state_dir := values[Options.state_dir]) is not None and not os.path.isdir(state_dir):
-        findings.error("", f"--state-dir: {str(state_dir)!r} is not a directory")
+        problems.error("", f"--state-dir: {str(state_dir)!r} is not a directory")
     urls = values[Options.upstreams]
     return values.build_section(Options, upstreams=tuple(dict.fromkeys(urls)))

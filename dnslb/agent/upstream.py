@@ -70,16 +70,16 @@ class MonitorListResponse:
 class Upstream:
     """An HTTPS client for one upstream, over a single connection.
 
-    ``context`` returns the current TLS context. ``address`` pins the connection to one address of
-    the URL's host; with None, each connection resolves the host. The certificate check and the Host
-    header always use the URL's host.
+    ``get_tls_context`` returns the current TLS context. ``address`` pins the connection to one
+    address of the URL's host; with None, each connection resolves the host. The certificate check
+    and the Host header always use the URL's host.
     """
 
     def __init__(
         self,
         url: str,
-        agent: str,
-        context: Callable[[], ssl.SSLContext],
+        agent_name: str,
+        get_tls_context: Callable[[], ssl.SSLContext],
         *,
         address: str | None = None,
         timeout_s: float = TIMEOUT_S,
@@ -92,19 +92,19 @@ class Upstream:
         self._host = {"Host": parsed_url.netloc.decode("ascii")}
         self._server_name = parsed_url.raw_host.decode("ascii")
         self._address = address
-        self._agent = agent
-        self._context = context
+        self._agent_name = agent_name
+        self._get_tls = get_tls_context
         self._timeout_s = timeout_s
         self._timeouts = 0
-        self._http = HttpClient(has_client_cert=True, idle_s_max=IDLE_TIMEOUT_S)
+        self._http_client = HttpClient(has_client_cert=True, idle_s_max=IDLE_TIMEOUT_S)
 
-    async def fetch(self) -> MonitorListResponse:
+    async def fetch_monitors(self) -> MonitorListResponse:
         """Fetch the monitor list, in the rich format if the upstream supports it.
 
         Raises `UpstreamError`.
         """
-        accept = f"{MONITORS_MEDIA_TYPE}, application/json;q=0.5"
-        response = await self._request("GET", {"Accept": accept})
+        accept_header = f"{MONITORS_MEDIA_TYPE}, application/json;q=0.5"
+        response = await self._request("GET", {"Accept": accept_header})
         content_type = response.headers.get("content-type", "")
         return MonitorListResponse(
             response.body,
@@ -117,7 +117,7 @@ class Upstream:
         """Return a second client for this upstream, with its own connection for `poll_rechecks`."""
         timeout_s = RECHECK_WAIT_S + self._timeout_s
         return Upstream(
-            self.url, self._agent, self._context, address=self._address, timeout_s=timeout_s
+            self.url, self._agent_name, self._get_tls, address=self._address, timeout_s=timeout_s
         )
 
     async def poll_rechecks(self) -> list[str]:
@@ -131,30 +131,30 @@ class Upstream:
         except SourceError as error:
             raise UpstreamError(f"{self.name}: {error}", was_reached=True) from error
 
-    async def post(self, body: bytes, *, rich: bool) -> None:
+    async def post_statuses(self, body: bytes, *, rich: bool) -> None:
         """Post the statuses, and return once they are accepted. Raises `UpstreamError`."""
         content_type = MONITORS_MEDIA_TYPE if rich else "application/json"
         await self._request("POST", {"Content-Type": content_type}, body)
 
     async def aclose(self) -> None:
         """Close the connection."""
-        await self._http.aclose()
+        await self._http_client.aclose()
 
     async def _request(
         self, method: str, headers: dict[str, str], body: bytes | None = None
     ) -> ClientResponse:
         """Send a request and return its successful response, or raise `UpstreamError`."""
-        await self._http.set_tls_context(self._context())
+        await self._http_client.set_tls_context(self._get_tls())
         timeout_s = self._timeout_s + EXTRA_TIMEOUT_S[min(self._timeouts, len(EXTRA_TIMEOUT_S) - 1)]
         try:
-            request = self._http.build_request(
+            request = self._http_client.build_request(
                 method,
                 self._url,
-                headers={**self._host, "X-Agent-Name": self._agent, **headers},
+                headers={**self._host, "X-Agent-Name": self._agent_name, **headers},
                 content=body,
                 server_name=self._server_name,
             )
-            response = await self._http.send(
+            response = await self._http_client.send(
                 request, s_max=timeout_s, bytes_max=RESPONSE_BYTES_MAX, may_repeat=True
             )
         except ResponseTooLarge as failure:
@@ -168,18 +168,18 @@ class Upstream:
                 reason = "the server's certificate was not issued by the CA in --ca"
             raise UpstreamError(f"{self.name}: {reason}") from failure
         self._timeouts = 0
-        self._check(response)
+        self._raise_for_status(response)
         return response
 
-    def _check(self, reply: ClientResponse) -> None:
+    def _raise_for_status(self, reply: ClientResponse) -> None:
         if 200 <= reply.status <= 299:
             return
         detail = bounded_message(reply.body[:1000].decode("utf-8", "replace")).rstrip(".")
         response = f'HTTP {reply.status}, "{detail}"' if detail else f"HTTP {reply.status}"
-        hint = {
-            403: f"the server rejected agent {self._agent!r} ({response})",
+        msg = {
+            403: f"the server rejected agent {self._agent_name!r} ({response})",
             429: f"the server's rate limit was exceeded ({response})",
         }.get(reply.status, f"the server returned {response}")
         if VERSION_HEADER.lower() in reply.headers:  # Only the control API sends this header.
-            hint = "this is a member's Raft port, but --upstream must be its healthd-listen address"
-        raise UpstreamError(f"{self.name}: {hint}", was_reached=True)
+            msg = "this is a member's Raft port, but --upstream must be its healthd-listen address"
+        raise UpstreamError(f"{self.name}: {msg}", was_reached=True)

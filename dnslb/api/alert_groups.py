@@ -25,13 +25,13 @@ _REPEATED = ("name", "change", "override", "zone")
 def grouped(rows: Iterable[messages.Attention]) -> list[messages.Attention]:
     """Replace each group of similar alerts by one that takes the place and key of its first."""
     rows = list(rows)
-    kinds: dict[tuple[str, str], dict[str, list[messages.Attention]]] = {}
+    index: dict[tuple[str, str], dict[str, list[messages.Attention]]] = {}
     for alert in rows:
-        default = "" if entry_of(alert["kind"]).scope in _REPEATED else alert["subject"]
-        cause = alert.get("group", {}).get("cause", default)
-        kinds.setdefault((alert["kind"], alert["severity"]), {}).setdefault(cause, []).append(alert)
+        default_cause = "" if entry_of(alert["kind"]).scope in _REPEATED else alert["subject"]
+        cause = alert.get("group", {}).get("cause", default_cause)
+        index.setdefault((alert["kind"], alert["severity"]), {}).setdefault(cause, []).append(alert)
     alerts_by_id: dict[int, messages.Attention] = {}
-    for by_cause in kinds.values():
+    for by_cause in index.values():
         groups = list(by_cause.values())
         if len(groups) > _CAUSES_MAX or any(a["subject"] == MORE for g in groups for a in g):
             groups = [[alert for group in groups for alert in group]]
@@ -74,13 +74,13 @@ def _next_step(
     rows: Sequence[messages.Attention], held: Sequence[str], *, is_complete: bool
 ) -> str:
     """Return one step for all alerts of a group."""
-    entry, steps = entry_of(rows[0]["kind"]), {alert["next"] for alert in rows}
+    kind_entry, next_steps = entry_of(rows[0]["kind"]), {alert["next"] for alert in rows}
     if held and is_complete:
         return f"review them with dnslbctl changes; to apply them all, run {approve_step(held)}"
     if held:
         return "list them with dnslbctl changes; dnslbctl approve takes up to 100 ids at a time"
-    if len(steps) == 1:
-        return steps.pop()
-    if entry.topic == "health" or entry.scope == "outage":
+    if len(next_steps) == 1:
+        return next_steps.pop()
+    if kind_entry.topic == "health" or kind_entry.scope == "outage":
         return "dnslbctl endpoints --sort state"
     return f"for that one: {rows[0]['next']}. To list the others, run dnslbctl status --json"

@@ -54,9 +54,9 @@ def to_time(wall_s: float) -> str:
     Whole seconds are written without a fraction.
     """
     cycles, milliseconds = divmod(round(wall_s * 1000), _CYCLE_S * 1000)
-    moment = _EPOCH + timedelta(milliseconds=milliseconds)
-    after_year = moment.isoformat(timespec="milliseconds")[4:].removesuffix("+00:00")
-    return f"{moment.year + cycles * _CYCLE_YEARS:04}{after_year.removesuffix('.000')}Z"
+    utc_time = _EPOCH + timedelta(milliseconds=milliseconds)
+    text_after_year = utc_time.isoformat(timespec="milliseconds")[4:].removesuffix("+00:00")
+    return f"{utc_time.year + cycles * _CYCLE_YEARS:04}{text_after_year.removesuffix('.000')}Z"
 
 
 def from_time(text: str) -> float:
@@ -65,8 +65,8 @@ def from_time(text: str) -> float:
         if (match := re.fullmatch(_TIME, text)) is None:
             raise ValueError
         year, month, day, clock, sign, hours, minutes = match.groups("0")
-        cycles, years = divmod(int(year) - _EPOCH.year, _CYCLE_YEARS)
-        date = datetime(_EPOCH.year + years, int(month), int(day), tzinfo=UTC)
+        cycles, years_into_cycle = divmod(int(year) - _EPOCH.year, _CYCLE_YEARS)
+        date = datetime(_EPOCH.year + years_into_cycle, int(month), int(day), tzinfo=UTC)
         offset_s = (int(hours) * 3600 + int(minutes) * 60) * (-1 if sign == "-" else 1)
         return date.timestamp() + cycles * _CYCLE_S + to_second_of_day(clock) - offset_s
     except ValueError:
@@ -78,14 +78,14 @@ def from_time(text: str) -> float:
 def to_second_of_day(clock: str) -> float:
     """Parse ``HH:MM`` or ``HH:MM:SS[.fff]`` into seconds since midnight. Raises ValueError."""
     whole_seconds, dot, fraction = clock.partition(".")
-    parts = [_number(part) for part in whole_seconds.split(":")]
-    if any(len(part) != 2 for part in whole_seconds.split(":")) or (dot and len(parts) != 3):
+    numbers = [_number(part) for part in whole_seconds.split(":")]
+    if any(len(part) != 2 for part in whole_seconds.split(":")) or (dot and len(numbers) != 3):
         raise ValueError(f"{clock[:20]!r} is not a time of day such as 03:12 or 03:12:30")
-    hour, minute, second = (*parts, 0) if len(parts) == 2 else parts
+    hour, minute, second = (*numbers, 0) if len(numbers) == 2 else numbers
     if hour > 23 or minute > 59 or second > 60:
         raise ValueError(f"{clock[:20]!r} is not a time of day such as 03:12 or 03:12:30")
-    thousandths = _number(fraction[:9]) / 10 ** len(fraction[:9]) if dot else 0.0
-    return hour * 3600 + minute * 60 + second + thousandths
+    fraction_s = _number(fraction[:9]) / 10 ** len(fraction[:9]) if dot else 0.0
+    return hour * 3600 + minute * 60 + second + fraction_s
 
 
 def _number(text: str) -> int:

@@ -29,19 +29,19 @@ def about(
 
     ``step`` is the alert's next step, and ``names`` contains the names of all load balancers.
     """
-    details: messages.About = {}
+    about_fields: messages.About = {}
     if held_ids := step.partition(_APPROVE)[2].partition(",")[0].split():
-        details["held"] = held_ids
+        about_fields["held"] = held_ids
     # The subject may be an RRset, written as "NAME TYPE".
     if affected_names := _names_in([subject.partition(" ")[0], *step.split()], names):
-        details["name"] = affected_names[0]
+        about_fields["name"] = affected_names[0]
     if kind == "outage" and (outage_names := _names_in(sentence.split(), names)):
-        details["names"] = outage_names
+        about_fields["names"] = outage_names
     if server_match := _SILENT_SERVER.search(sentence):
-        details["server"] = server_match[1]
+        about_fields["server"] = server_match[1]
     if kind in JOINING and _CONTROL in step:
-        details["command"] = _CONTROL + step.rpartition(_CONTROL)[2]
-    return details
+        about_fields["command"] = _CONTROL + step.rpartition(_CONTROL)[2]
+    return about_fields
 
 
 def _names_in(words: Iterable[str], names: Container[str]) -> list[str]:
@@ -90,12 +90,12 @@ _CHANGE_EVENT = re.compile(r"(\S+ \S+): ((?:adds|withdraws) .+?|sets the TTL): (
 
 def change_reason(added: Sequence[str], withdrawn: Sequence[str], why: str) -> str:
     """Return the reason of a change: ``adds 192.0.2.1, withdraws 192.0.2.2: WHY``."""
-    parts = [
+    clauses = [
         f"{verb} {_address_list(addresses)}"
         for verb, addresses in (("adds", added), ("withdraws", withdrawn))
         if addresses
     ]
-    return f"{', '.join(parts) or 'sets the TTL'}: {why}"
+    return f"{', '.join(clauses) or 'sets the TTL'}: {why}"
 
 
 def split_change_reason(reason: str) -> tuple[str, str]:
@@ -108,8 +108,8 @@ def split_change_reason(reason: str) -> tuple[str, str]:
 
 
 def _address_list(addresses: Sequence[str]) -> str:
-    listing, overflow = ", ".join(addresses[:_ADDRESSES_MAX]), len(addresses) - _ADDRESSES_MAX
-    return f"{listing} and {overflow} more" if overflow > 0 else listing
+    address_text, n_omitted = ", ".join(addresses[:_ADDRESSES_MAX]), len(addresses) - _ADDRESSES_MAX
+    return f"{address_text} and {n_omitted} more" if n_omitted > 0 else address_text
 
 
 def blocked_reason(reason: str, blocker: str) -> str:

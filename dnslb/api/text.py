@@ -18,8 +18,8 @@ def endpoint_name(address: str, check: str = "", site: str | None = None) -> str
 
     Pass ``check`` only if the load balancer has another endpoint with this address.
     """
-    details = ", ".join(filter(None, (check, site and f"site {site}")))
-    return address.removesuffix(".") + (f" ({details})" if details else "")
+    qualifiers = ", ".join(filter(None, (check, site and f"site {site}")))
+    return address.removesuffix(".") + (f" ({qualifiers})" if qualifiers else "")
 
 
 def without_joiners(text: str) -> str:

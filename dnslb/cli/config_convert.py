@@ -12,7 +12,7 @@ from pathlib import Path
 
 from dnslb.cli.framework.arguments import parse_arguments
 from dnslb.cli.framework.help_pages import CONFIG_CONVERT_PAGE
-from dnslb.cli.framework.options import CONVERT_OWNER_ID, OUTPUT
+from dnslb.cli.framework.options import CONVERT_OWNER_FLAG, OUT_FLAG
 from dnslb.config.legacy.convert import convert
 from dnslb.config.syntax.errors import ConfigProblems, Problem
 from dnslb.config.syntax.yaml_nodes import read_yaml
@@ -29,25 +29,25 @@ def run(argv: Sequence[str]) -> int:
             "the only subcommand of 'dnslb config' is "
             f"convert{f', not {action[:80]!r}' if action else ''}\nusage: {USAGE}"
         )
-    arguments = parse_arguments(action_args, (OUTPUT, CONVERT_OWNER_ID), USAGE, of_daemon=False)
+    arguments = parse_arguments(action_args, (OUT_FLAG, CONVERT_OWNER_FLAG), USAGE, of_daemon=False)
     arguments.reject_repeated_options()
-    file = read_yaml(arguments.single_positional("file", USAGE))
-    if isinstance(file, Problem):
-        raise ConfigProblems((file,))
-    conversion = convert(file, arguments[CONVERT_OWNER_ID])
+    yaml_config = read_yaml(arguments.single_positional("file", USAGE))
+    if isinstance(yaml_config, Problem):
+        raise ConfigProblems((yaml_config,))
+    conversion = convert(yaml_config, arguments[CONVERT_OWNER_FLAG])
     for warning in conversion.warnings:
         print(f"dnslb: warning: {warning}", file=sys.stderr)
-    path = arguments[OUTPUT]
+    path = arguments[OUT_FLAG]
     if path is None:
         sys.stderr.flush()
         print(conversion.toml, end="")
         return 0
-    _write(path, conversion.toml)
+    _write_new_file(path, conversion.toml)
     print(f"Wrote {path} (mode 0600). Next: dnslb check --config {path}")
     return 0
 
 
-def _write(path: Path, text: str) -> None:
+def _write_new_file(path: Path, text: str) -> None:
     try:
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
         with open(descriptor, "w", encoding="utf-8") as file:

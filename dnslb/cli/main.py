@@ -38,7 +38,7 @@ a zone file took 0.1 s while the event loop was busy.
 
 def cli() -> None:
     """Run the ``dnslb`` console script, and exit with the command's exit code."""
-    if _command(sys.argv[1:]) == "run":
+    if _command_name(sys.argv[1:]) == "run":
         # Linux keeps a blocked signal pending, even an ignored one. The daemon unblocks it once it
         # has a handler; after it removes the handler, it is ignored again.
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
@@ -53,7 +53,7 @@ def cli() -> None:
 
 
 _HELP_ARGUMENTS = frozenset(("-h", "-help", "--help", "help"))
-_VERSION = ("-version", "--version", "version")
+_VERSION_ARGUMENTS = ("-version", "--version", "version")
 _CONTROL_COMMANDS = frozenset(
     ("status", "why", "endpoints", "changes", "events", "members", "console", "reload", "sync")
 ) | {"drain", "force-up", "force-down", "clear", "pause", "resume", "approve", "drop", "release"}
@@ -82,7 +82,7 @@ COMMAND_MODULES = {
 """The module of each command; None for the daemon. Its ``run(argv)`` returns the exit code."""
 
 
-def _command(argv: Sequence[str]) -> str:
+def _command_name(argv: Sequence[str]) -> str:
     """Return the name of the command in ``argv``, which is "run" if there are only flags."""
     return argv[0] if argv and not argv[0].startswith("-") else "run"
 
@@ -103,9 +103,9 @@ def run(argv: Sequence[str]) -> int:
             # Escape characters that the terminal's encoding cannot represent.
             stream.reconfigure(errors="backslashreplace")
     try:
-        code = _dispatch(list(argv))
+        exit_code = _dispatch(list(argv))
         sys.stdout.flush()
-        return code
+        return exit_code
     except ConfigProblems as problems:
         _report_problems(problems)
     except DnslbError as error:
@@ -157,7 +157,7 @@ def _dispatch(argv: list[str]) -> int:
         if (text := requested_help(argv)) is not None:
             print(text)
             return 0
-    if command in _VERSION:
+    if command in _VERSION_ARGUMENTS:
         print(f"dnslb {__version__}")
         return 0
     if not command or command.startswith("-"):
@@ -172,8 +172,8 @@ def _dispatch(argv: list[str]) -> int:
             hint = f"; to run the daemon with that file, use dnslb run --config {command}"
         suffix = "" if "@" in command else f" {command[:80]!r}"  # A URL may contain a password.
         raise DnslbError(f"unknown command{suffix}{hint}")
-    module = COMMAND_MODULES[command]
-    return _run_daemon(argv[1:]) if module is None else _load(module)(argv[1:])
+    module_name = COMMAND_MODULES[command]
+    return _run_daemon(argv[1:]) if module_name is None else _import_command(module_name)(argv[1:])
 
 
 def _run_daemon(argv: Sequence[str]) -> int:
@@ -184,14 +184,14 @@ def _run_daemon(argv: Sequence[str]) -> int:
     from dnslb.daemon.observe.logs import set_up_logging  # noqa: PLC0415
     from dnslb.net.system.log_queue import queued_stderr  # noqa: PLC0415
 
-    config = load_config(argv, os.environ, at_start=True)
+    config = load_config(argv, os.environ, is_startup=True)
     with queued_stderr():
         set_up_logging(debug=config.debug, as_json=config.json_logging, secrets=config.secrets)
         logging.getLogger(__name__).info(
             "dnslb %s starting", __version__, extra={"fields": {"version": __version__}}
         )
-        for fault in config.lb_errors:
-            logging.getLogger(__name__).error("%s", fault)
+        for lb_error in config.lb_errors:
+            logging.getLogger(__name__).error("%s", lb_error)
         for warning in config.warnings:
             logging.getLogger(__name__).warning("%s", warning)
         from dnslb.daemon.process import run_process  # noqa: PLC0415 - slow, so errors come first
@@ -199,6 +199,6 @@ def _run_daemon(argv: Sequence[str]) -> int:
         return run_process(config, lambda: load_config(argv, os.environ))
 
 
-def _load(module: str) -> Callable[[Sequence[str]], int]:
-    run_command: Callable[[Sequence[str]], int] = importlib.import_module(module).run
+def _import_command(module_name: str) -> Callable[[Sequence[str]], int]:
+    run_command: Callable[[Sequence[str]], int] = importlib.import_module(module_name).run
     return run_command

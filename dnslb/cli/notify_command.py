@@ -19,9 +19,9 @@ USAGE = NOTIFY_TEST_PAGE.usage
 
 def run(argv: Sequence[str]) -> int:
     """Run ``dnslb notify test``, and return 0. Raises `DnslbError` if a delivery fails."""
-    action, *arguments = argv or [""]
-    if action != "test":
-        raise DnslbError(f"expected notify test, {describe_value(action)}\nusage: {USAGE}")
+    subcommand, *arguments = argv or [""]
+    if subcommand != "test":
+        raise DnslbError(f"expected notify test, {describe_value(subcommand)}\nusage: {USAGE}")
     config = load_required_config(arguments, os.environ)
     notify_config = config.notify
     if notify_config is None:
@@ -33,14 +33,14 @@ def run(argv: Sequence[str]) -> int:
             print(f"dnslb: warning: {warning}", file=sys.stderr)
     from dnslb.cli.framework.async_runner import run_async  # noqa: PLC0415 - errors come first
 
-    if notify_config.receiver is not None:
+    if notify_config.receiver_description is not None:
         run_async(lambda: _send_test_alert(config))
-        print(f"{notify_config.receiver} accepted a test alert and its resolution")
+        print(f"{notify_config.receiver_description} accepted a test alert and its resolution")
     if notify_config.heartbeat is not None:
         url = notify_config.heartbeat.reveal()
-        run_async(lambda: _send_heartbeat(url, f"{notify_config.heartbeat_receiver}"))
+        run_async(lambda: _send_heartbeat(url, f"{notify_config.heartbeat_description}"))
         print(
-            f"heartbeat sent to {notify_config.heartbeat_receiver}, which now expects regular "
+            f"heartbeat sent to {notify_config.heartbeat_description}, which now expects regular "
             "heartbeats; keep dnslb running, or it may raise an alert"
         )
     return 0
@@ -57,23 +57,23 @@ async def _send_heartbeat(url: str, receiver: str) -> None:
 async def _send_test_alert(config: Config) -> None:
     """Send a test alert and then its resolution, so that no incident stays open at the receiver."""
     from dnslb.daemon.alerting.labels import label_of  # noqa: PLC0415 - as above
-    from dnslb.daemon.notify.delivery import Delivery  # noqa: PLC0415
+    from dnslb.daemon.notify.delivery import Sender  # noqa: PLC0415
     from dnslb.daemon.notify.incidents import Notification  # noqa: PLC0415
     from dnslb.model.state.notified_incidents import Incident  # noqa: PLC0415
     from dnslb.model.views.status import StatusAlert  # noqa: PLC0415
     from dnslb.net.clock import wall_s  # noqa: PLC0415
 
     assert config.notify is not None
-    notify = replace(config.notify, installation=config.notify.installation or config.owner_id)
-    delivery, now_wall = Delivery(notify, config.instance_id), wall_s()
-    sentence = f"test alert from {config.instance_id}: nothing is wrong"
+    notify_cfg = replace(config.notify, installation=config.notify.installation or config.owner_id)
+    delivery, now_wall = Sender(notify_cfg, config.instance_id), wall_s()
+    summary = f"test alert from {config.instance_id}: nothing is wrong"
     alert = StatusAlert(
-        "warning", Kind.TEST, config.instance_id, now_wall, sentence, "no action is needed"
+        "warning", Kind.TEST, config.instance_id, now_wall, summary, "no action is needed"
     )
     incident = Incident(
-        f"test-{int(now_wall)}", "warning", now_wall, sentence, (), label_of(alert), Kind.TEST
+        f"test-{int(now_wall)}", "warning", now_wall, summary, (), label_of(alert), Kind.TEST
     )
     resolution = Notification(incident, "resolved")
-    for message in (Notification(incident, "firing", (alert,)), resolution):
-        if (failure := await delivery.deliver(message, now_wall)) is not None:
+    for notification in (Notification(incident, "firing", (alert,)), resolution):
+        if (failure := await delivery.deliver(notification, now_wall)) is not None:
             raise DnslbError(f"notify test: {failure.reason}")

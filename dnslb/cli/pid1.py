@@ -36,18 +36,18 @@ def fork_and_act_as_init() -> None:
     while True:
         siginfo = signal.sigwaitinfo(blocked_signals)
         if siginfo.si_signo == signal.SIGCHLD:
-            _reap(child_pid)
+            _reap_children(child_pid)
         # Forward the signal, unless it came from the terminal and so reached the child too.
         elif siginfo.si_code != _SI_KERNEL:
             os.kill(child_pid, siginfo.si_signo)
 
 
-def _reap(child_pid: int) -> None:
+def _reap_children(child_pid: int) -> None:
     """Reap all exited processes. If ``child_pid`` is among them, exit with its exit code."""
     while True:
-        pid, status = os.waitpid(-1, os.WNOHANG)
+        pid, wait_status = os.waitpid(-1, os.WNOHANG)
         if pid == 0:
             return
         if pid == child_pid:
-            code = os.waitstatus_to_exitcode(status)
-            os._exit(code if code >= 0 else 128 - code)
+            exit_code = os.waitstatus_to_exitcode(wait_status)
+            os._exit(exit_code if exit_code >= 0 else 128 - exit_code)

@@ -17,7 +17,7 @@ from dnslb.model.operator_commands import Override
 _TARGET = r"[a-z0-9_.-]+\."
 _ADDRESS = re.compile(rf"[0-9a-f.:]+|{_TARGET}")
 _CNAME_ID_PREFIX = "http://0.0.0.0:1/cname/"
-_ADDRESS_AS_ID = re.compile(
+_ADDRESS_ID_PATTERN = re.compile(
     rf"none://\[?([0-9a-f.:]+?|{_TARGET})\]?:1|{re.escape(_CNAME_ID_PREFIX)}({_TARGET})"
 )
 
@@ -40,7 +40,7 @@ def encode_stored_subject(subject: str) -> str:
 
 def decode_subject(endpoint_id: str) -> str:
     """Return the address or target that was encoded as this id, or any other id unchanged."""
-    match = _ADDRESS_AS_ID.fullmatch(endpoint_id)
+    match = _ADDRESS_ID_PATTERN.fullmatch(endpoint_id)
     return endpoint_id if match is None else match[1] or match[2]
 
 

@@ -46,7 +46,7 @@ _CAUSE_PHRASES: Mapping[Cause, str] = {
     "proxy-protocol": "the server expects the PROXY protocol",
 }
 _CAUSES_BY_PHRASE = {phrase: cause for cause, phrase in _CAUSE_PHRASES.items()}
-_MESSAGE = re.compile(
+_MESSAGE_PATTERN = re.compile(
     r"(?:redirected to (?P<redirected_to>\S+): )?"
     r"(?:status code is `(?P<status>[1-9][0-9]{2})`(?:: it leads to (?P<leads_to>\w+://[^,\s]+))?"
     rf"|(?P<phrase>{'|'.join(map(re.escape, _KINDS))}))"
@@ -76,12 +76,12 @@ def encode_reason(reason: Reason) -> str:
 @lru_cache(4096)
 def decode_reason(message: str) -> Reason:
     """Parse a message from any release into a `Reason`, even if it was truncated."""
-    match = _MESSAGE.match(message)
+    match = _MESSAGE_PATTERN.match(message)
     assert match is not None, "the phrase of the kind 'other' is empty"
     detail, redirected_to = message[match.end() :], match["redirected_to"] or ""
     cause = _CAUSES_BY_PHRASE.get(match["cause"])
     if match["status"] is None:
         return Reason(_KINDS[match["phrase"]], detail, redirected_to=redirected_to, cause=cause)
-    leads_to = match["leads_to"] or ""
-    kind: ReasonKind = "external-redirect" if leads_to else "status"
-    return Reason(kind, detail, int(match["status"]), leads_to, redirected_to, cause)
+    redirect_url = match["leads_to"] or ""
+    kind: ReasonKind = "external-redirect" if redirect_url else "status"
+    return Reason(kind, detail, int(match["status"]), redirect_url, redirected_to, cause)

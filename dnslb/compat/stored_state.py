@@ -20,7 +20,7 @@ from dnslb.model.state.stored_state import (
     Flaps,
     GuardMemory,
     HeldWithdrawals,
-    Member,
+    LbAddress,
     OwnedRRset,
     RecordDecisions,
     WithdrawalWindow,
@@ -48,7 +48,7 @@ def decode_flaps(record: StoredFlaps) -> Flaps:
     return Flaps(max(count, 0), record.returned_age_s, record.changed_age_s, max(-count, 0))
 
 
-_HOLDER = "@"
+_HOLDER_PREFIX = "@"
 """The key prefix under which a `ZoneHolder` is stored in a checkpoint's ``places`` mapping.
 
 Older releases read such a key as a zone without managed records.
@@ -57,35 +57,35 @@ _FINAL = "+"
 
 
 def encode_places(
-    places: Mapping[str, str], naming: Mapping[str, ZoneHolder | None]
+    destinations: Mapping[str, str], holders_by_zone: Mapping[str, ZoneHolder | None]
 ) -> dict[str, str]:
-    """Merge ``naming`` into a copy of ``places``, so that both can be stored in one field.
+    """Merge ``holders_by_zone`` into a copy of ``destinations``, so that both can be stored in one field.
 
-    Each `ZoneHolder` in ``naming`` is stored under its zone's name with a prefix. None, which
-    removes a zone's entry, is stored as "".
+    Each `ZoneHolder` in ``holders_by_zone`` is stored under its zone's name with a prefix. None,
+    which removes a zone's entry, is stored as "".
     """
-    holders = {
-        _HOLDER + zone: "" if holder is None else holder.provider + _FINAL * holder.is_final
-        for zone, holder in naming.items()
+    encoded_holders = {
+        _HOLDER_PREFIX + zone: "" if holder is None else holder.provider + _FINAL * holder.is_final
+        for zone, holder in holders_by_zone.items()
     }
-    return {**places, **holders}
+    return {**destinations, **encoded_holders}
 
 
-def decode_places(stored: Mapping[str, str]) -> tuple[dict[str, str], dict[str, ZoneHolder | None]]:
+def decode_places(fields: Mapping[str, str]) -> tuple[dict[str, str], dict[str, ZoneHolder | None]]:
     """Split the mapping that `encode_places` merged back into its two parts.
 
     The first part has a digest of each zone's provider, server and owner id. The second has each
     zone's `ZoneHolder`.
     """
-    places: dict[str, str] = {}
-    naming: dict[str, ZoneHolder | None] = {}
-    for key, text in stored.items():
-        if key.startswith(_HOLDER):
+    destinations: dict[str, str] = {}
+    holders_by_zone: dict[str, ZoneHolder | None] = {}
+    for key, text in fields.items():
+        if key.startswith(_HOLDER_PREFIX):
             holder = ZoneHolder(text.removesuffix(_FINAL), text.endswith(_FINAL)) if text else None
-            naming[key.removeprefix(_HOLDER)] = holder
+            holders_by_zone[key.removeprefix(_HOLDER_PREFIX)] = holder
         else:
-            places[key] = text
-    return places, naming
+            destinations[key] = text
+    return destinations, holders_by_zone
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,10 +94,10 @@ class StoredGuard:
 
     window: WithdrawalWindow | None = None
     held: Mapping[RRsetKey, HeldWithdrawals] = field(default_factory=dict)
-    flaps: Mapping[Member, StoredFlaps] = field(default_factory=dict)
+    flaps: Mapping[LbAddress, StoredFlaps] = field(default_factory=dict)
     episodes: int = 0
-    lost: Mapping[Member, float] = field(default_factory=dict)
-    kept_out: frozenset[Member] = frozenset()
+    lost: Mapping[LbAddress, float] = field(default_factory=dict)
+    kept_out: frozenset[LbAddress] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,18 +114,18 @@ def encode_guard(guard: GuardMemory) -> StoredGuard:
     return StoredGuard(guard.window, guard.held, flaps, guard.episodes, guard.lost, guard.kept_out)
 
 
-def encode_decisions(record: RecordDecisions) -> StoredDecisions:
-    places = encode_places(record.places, record.naming)
-    return StoredDecisions(record.owned, encode_guard(record.guard), places)
+def encode_decisions(decisions: RecordDecisions) -> StoredDecisions:
+    destinations = encode_places(decisions.places, decisions.naming)
+    return StoredDecisions(decisions.owned, encode_guard(decisions.guard), destinations)
 
 
-def decode_decisions(record: StoredDecisions) -> RecordDecisions:
-    guard = record.guard
+def decode_decisions(decisions: StoredDecisions) -> RecordDecisions:
+    guard = decisions.guard
     flaps = {member: decode_flaps(history) for member, history in guard.flaps.items()}
-    memory = GuardMemory(
+    guard_memory = GuardMemory(
         guard.window, guard.held, flaps, guard.episodes, guard.lost, guard.kept_out
     )
-    return RecordDecisions(record.owned, memory, *decode_places(record.places))
+    return RecordDecisions(decisions.owned, guard_memory, *decode_places(decisions.places))
 
 
 @dataclass(frozen=True, slots=True)
@@ -170,15 +170,15 @@ def encode_auto_checks(
     status code. The remaining targets are the addresses that have passed the check.
     """
     return {
-        _AUTO_CHECK_PREFIX + name: None if c is None else _to_targets(c)
-        for name, c in checks.items()
+        _AUTO_CHECK_PREFIX + name: None if check is None else _to_targets(check)
+        for name, check in checks.items()
     }
 
 
 def _to_targets(stored_check: StoredAutoCheck) -> tuple[Target, ...]:
     check = stored_check.way
-    head = Target("", check.port, check.protocol, name=check.leads_to, priority=check.status)
-    return (head, *map(Target, stored_check.lived))
+    header = Target("", check.port, check.protocol, name=check.leads_to, priority=check.status)
+    return (header, *map(Target, stored_check.lived))
 
 
 def decode_auto_checks(targets_by_source: _TargetsBySource) -> dict[str, StoredAutoCheck | None]:
@@ -194,8 +194,8 @@ def decode_auto_checks(targets_by_source: _TargetsBySource) -> dict[str, StoredA
     return auto_checks
 
 
-def _to_auto_check(head: Target, *passed_targets: Target) -> StoredAutoCheck:
-    check = AutoCheck(head.protocol or "https", head.port, head.priority, head.name)
+def _to_auto_check(header: Target, *passed_targets: Target) -> StoredAutoCheck:
+    check = AutoCheck(header.protocol or "https", header.port, header.priority, header.name)
     return StoredAutoCheck(check, tuple(target.host for target in passed_targets))
 
 

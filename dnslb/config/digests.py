@@ -13,25 +13,25 @@ def digest_parts(config: Config) -> dict[str, dict[str, str]]:
     A subject is a load balancer, a ``[discover]`` table, "agents", "anchors" or "guard". The items
     of a load balancer are its addresses, its discovery sources and "options".
     """
-    parts: dict[str, dict[str, str]] = {}
+    digests: dict[str, dict[str, str]] = {}
     for lb in config.loadbalancers:
-        checks: dict[str, list[str]] = {}
+        fingerprints: dict[str, list[str]] = {}
         for endpoint in lb.endpoints:
-            checks.setdefault(endpoint.address, []).append(endpoint.fingerprint())
+            fingerprints.setdefault(endpoint.address, []).append(endpoint.fingerprint())
         for server in lb.visits.servers:
-            checks[server.address].append(server.fingerprint())
+            fingerprints[server.address].append(server.fingerprint())
             if lb.visits.options_path:
-                checks[server.address].append(lb.visits.options_path)
+                fingerprints[server.address].append(lb.visits.options_path)
         for source in lb.sources:
-            checks.setdefault(source.place, []).append(source.fingerprint())
-        parts[lb.name] = {address: _digest(entries) for address, entries in checks.items()}
-        parts[lb.name]["options"] = _digest(lb.policy)
+            fingerprints.setdefault(source.place, []).append(source.fingerprint())
+        digests[lb.name] = {address: _digest(entries) for address, entries in fingerprints.items()}
+        digests[lb.name]["options"] = _digest(lb.policy)
     for table in config.name_tables:
-        parts[format_key_path(("discover", table.domain))] = {"options": _digest(table)}
-    parts["agents"] = dict.fromkeys(config.agents, "")
-    parts["anchors"] = {anchor.url: _digest(anchor) for anchor in config.anchors}
-    parts["guard"] = {"options": _digest(config.guard)}
-    return parts
+        digests[format_key_path(("discover", table.domain))] = {"options": _digest(table)}
+    digests["agents"] = dict.fromkeys(config.agents, "")
+    digests["anchors"] = {anchor.url: _digest(anchor) for anchor in config.anchors}
+    digests["guard"] = {"options": _digest(config.guard)}
+    return digests
 
 
 def _digest(value: object) -> str:

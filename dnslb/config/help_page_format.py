@@ -10,7 +10,7 @@ from dnslb.config.config import FLAGS_BY_NAME
 from dnslb.config.syntax.arguments import CONFIG_FLAG, format_flag
 from dnslb.config.syntax.flag_types import Flag
 
-WIDTH = 80
+COLUMNS = 80
 _TERM_WIDTH_MAX = 22
 DAEMON_FLAGS_NOTE = "The flags of the daemon are accepted, too; see 'dnslb run --help'."
 
@@ -42,10 +42,10 @@ class HelpPage(NamedTuple):
         own_flags = {option.name: option for option in self.options}
         return {**FLAGS_BY_NAME, **own_flags} if self.takes_daemon_flags else own_flags
 
-    def render(self, listing: Sequence[str] = ()) -> str:
+    def render(self, extra_lines: Sequence[str] = ()) -> str:
         """Return the help text.
 
-        ``listing`` has further lines to show after the options, such as the subcommands.
+        ``extra_lines`` has further lines to show after the options, such as the subcommands.
         """
         # No-break spaces keep each [--option VALUE] on one line.
         usage = f"usage: {self.usage}".replace(" ", "\xa0").replace("\xa0[", " [")
@@ -54,8 +54,8 @@ class HelpPage(NamedTuple):
             lines += ["", *wrap(paragraph)]
         if self.options:
             rows = [(format_option(option), option.help) for option in self.options]
-            lines += ["", "Options:", *two_columns(rows)]
-        lines += listing
+            lines += ["", "Options:", *format_two_columns(rows)]
+        lines += extra_lines
         lines += ["", "Examples:" if len(self.examples) > 1 else "Example:"]
         return "\n".join([*lines, *(textwrap.indent(example, "  ") for example in self.examples)])
 
@@ -70,11 +70,11 @@ def format_option(option: Flag[Any]) -> str:
 def wrap(text: str, indent: str = "", next_indent: str = "") -> list[str]:
     """Wrap text to the terminal width with the given indents, without splitting flag names."""
     return textwrap.wrap(
-        text, WIDTH, initial_indent=indent, subsequent_indent=next_indent, break_on_hyphens=False
+        text, COLUMNS, initial_indent=indent, subsequent_indent=next_indent, break_on_hyphens=False
     )
 
 
-def two_columns(rows: Sequence[tuple[str, str]]) -> Iterator[str]:
+def format_two_columns(rows: Sequence[tuple[str, str]]) -> Iterator[str]:
     """Yield the lines of an aligned list of terms and their explanations."""
     width = min(max(len(label) for label, _ in rows), _TERM_WIDTH_MAX) + 4
     for label, text in rows:

@@ -32,11 +32,11 @@ from dnslb.config.syntax.flag_types import Address, is_host_name
 from dnslb.config.syntax.raw_and_parsed_values import SettingValues
 from dnslb.config.syntax.toml import FromFile
 from dnslb.config.tables.guard_table import read_guard
-from dnslb.config.tables.http_options import secrets_in_headers
+from dnslb.config.tables.http_options import health_check_secrets
 from dnslb.config.tables.loadbalancers import LoadBalancerReader
 from dnslb.config.tables.name_tables import read_name_tables
-from dnslb.config.tables.notify import NotifyConfig, read_notify
-from dnslb.config.tables.octodns_table import OctodnsTable, read_octodns
+from dnslb.config.tables.notify import NotifyConfig, read_notify_table
+from dnslb.config.tables.octodns_table import OctodnsTable, read_octodns_table
 from dnslb.config.tables.table_keys import DEFAULT_KEYS, read_keys
 from dnslb.config.validation import validate_settings
 from dnslb.model.balancers.discovered_names import NameTable
@@ -52,70 +52,70 @@ POD_MARKER_VARIABLE = "KUBERNETES_SERVICE_HOST"
 
 
 def load_config(
-    argv: Sequence[str], environ: Mapping[str, str], *, at_start: bool = False
+    argv: Sequence[str], environ: Mapping[str, str], *, is_startup: bool = False
 ) -> Config:
     """Load the configuration from ``argv`` (flags only), ``environ`` and the file that they name.
 
-    A reload calls this again. With ``at_start``, a load balancer with an error is marked as faulty
-    instead of failing the load, so that the others can run.
+    A reload calls this again. With ``is_startup``, a load balancer with an error is marked as
+    faulty instead of failing the load, so that the others can run.
 
     Raises `ConfigProblems` with all errors and warnings.
     """
-    findings = ProblemCollector()
-    values = gather_values(argv, environ, findings)
-    _set_default_instance_id(values, findings)
-    loadbalancers, name_tables, errors = _read_names(values, environ, findings, tolerant=at_start)
-    with_templates = (*loadbalancers, *(lb for table in name_tables for lb in table.templates))
-    guard, octodns = _read_tables(values, environ, findings)
-    notify = _read_notify(values, environ, findings)
-    tables = read_providers(values, with_templates, environ, findings)
-    validate_settings(values, with_templates, findings, has_tables=bool(tables))
+    problems = ProblemCollector()
+    values = gather_values(argv, environ, problems)
+    _set_default_instance_id(values, problems)
+    loadbalancers, name_tables, errors = _read_names(values, environ, problems, tolerant=is_startup)
+    lbs_and_templates = (*loadbalancers, *(lb for table in name_tables for lb in table.templates))
+    guard, octodns = _read_guard_and_octodns(values, environ, problems)
+    notify = _read_notify(values, environ, problems)
+    provider_tables = read_providers(values, lbs_and_templates, environ, problems)
+    validate_settings(values, lbs_and_templates, problems, has_tables=bool(provider_tables))
     if POD_MARKER_VARIABLE in environ and not values.is_given(Config.election):
-        findings.warn(
+        problems.warn(
             "",
             "the daemon's command-line flags are not visible to this command, which sees only "
             "the pod's environment variables (such as ELECTION). If the daemon is configured "
             "with flags, pass the same flags here",
         )
-    provider = read_provider(values, octodns, findings)
-    findings.raise_if_fatal()
-    config = _build_config(values, with_templates, guard, provider, notify, environ, findings)
+    provider = read_provider(values, octodns, problems)
+    problems.raise_if_errors()
+    config = _build_config(values, lbs_and_templates, guard, provider, notify, environ, problems)
     config = replace(config, name_tables=name_tables, lb_errors=tuple(map(str, errors)))
-    config = with_providers(config, tables, findings) if tables else config
-    _check_proxy_is_available(config, findings)
+    config = with_providers(config, provider_tables, problems) if provider_tables else config
+    _check_proxy_is_available(config, problems)
     return config
 
 
-def _check_proxy_is_available(config: Config, findings: ProblemCollector) -> None:
+def _check_proxy_is_available(config: Config, problems: ProblemCollector) -> None:
     """Reject ``proxied = true`` without Cloudflare, because the origin would be published."""
     name = next((lb.table or lb.name for lb in config.lbs_and_templates if lb.policy.proxied), None)
     providers = [provider for provider in config.providers or (config,) if provider.provider]
     if name is not None and providers and not any(provider.has_proxy for provider in providers):
-        findings.error(
+        problems.error(
             "proxied",
             f"is true for {name}, but the provider is not Cloudflare, so there is no proxy and "
             "DNS would expose the addresses of your servers; remove the key, or set provider "
             '= "cloudflare"',
         )
-        findings.raise_if_fatal()
+        problems.raise_if_errors()
 
 
-def _set_default_instance_id(values: SettingValues, findings: ProblemCollector) -> None:
+def _set_default_instance_id(values: SettingValues, problems: ProblemCollector) -> None:
     flag = Config.instance_id
     if values.is_given(flag):
         return
     try:
         name = flag.kind.read(socket.gethostname())
     except ValueError:
-        findings.error(
+        problems.error(
             f"--{flag.name}",
             "required, because the default (this machine's host name) is not a valid instance ID",
         )
         return
-    values.parsed_values[flag.name] = _previous_member_id(values, name, findings) or name
+    values.parsed_values[flag.name] = _previous_member_id(values, name, problems) or name
 
 
-def _previous_member_id(values: SettingValues, name: str, findings: ProblemCollector) -> str | None:
+def _previous_member_id(values: SettingValues, name: str, problems: ProblemCollector) -> str | None:
     """Return the ID that this Raft member had before its host was renamed, or None."""
     directory, address = values.get(RaftConfig.directory), values.get(RaftConfig.address)
     if values[Config.election] != "raft" or directory is None or address is None:
@@ -130,7 +130,7 @@ def _previous_member_id(values: SettingValues, name: str, findings: ProblemColle
 
             previous_id = call_with_timeout(partial(previous_member_id, directory, str(address)))
     if previous_id is not None:
-        findings.warn(
+        problems.warn(
             f"--{Config.instance_id.name}",
             f"keeping the instance ID {previous_id} although the host name is now {name}, because "
             f"{directory / previous_id} holds the Raft state of member {previous_id} at the same "
@@ -141,68 +141,68 @@ def _previous_member_id(values: SettingValues, name: str, findings: ProblemColle
 
 
 def _read_names(
-    values: SettingValues, environ: Mapping[str, str], findings: ProblemCollector, *, tolerant: bool
+    values: SettingValues, environ: Mapping[str, str], problems: ProblemCollector, *, tolerant: bool
 ) -> tuple[tuple[LoadBalancer, ...], tuple[NameTable, ...], tuple[Problem, ...]]:
     """Return the load balancers, the ``[discover]`` tables, and the errors of the faulty ones."""
-    defaults, providers = _read_defaults(values, findings), providers_by_zone(values)
-    new_reader = partial(
-        LoadBalancerReader, findings, environ, tolerant, providers, defaults=defaults
+    defaults, providers = _read_defaults(values, problems), providers_by_zone(values)
+    make_reader = partial(
+        LoadBalancerReader, problems, environ, tolerant, providers, defaults=defaults
     )
-    reader, templates = new_reader(), new_reader(declares=True)
+    reader, domain_reader = make_reader(), make_reader(declares=True)
     lb_tables = values.document.values.get("lb") if values.document else None
     if values.document is not None and lb_tables is not None:
-        table = FromFile(values.document, ("lb",))
+        table_origin = FromFile(values.document, ("lb",))
         if not values.is_given(Config.lb):
-            reader.add_table(lb_tables, table)
+            reader.add_table(lb_tables, table_origin)
         else:
             # The flag overrides the file's load balancers, but their errors are still reported.
-            LoadBalancerReader(findings, environ).add_table(lb_tables, table)
-            findings.warn(
+            LoadBalancerReader(problems, environ).add_table(lb_tables, table_origin)
+            problems.warn(
                 values.where(Config.lb), f"replaces all load balancers in {values.document.name}"
             )
     if (origin := values.origins.get(Config.lb.name)) is not None:
-        texts: tuple[str, ...] = values[Config.lb]
-        reader.add_texts(texts, origin)
+        lb_specs: tuple[str, ...] = values[Config.lb]
+        reader.add_inline_specs(lb_specs, origin)
     tables: tuple[NameTable, ...] = ()
     if (document := values.document) is not None and "discover" in document.values:
         discover_table = document.values["discover"]
-        tables = read_name_tables(discover_table, FromFile(document, ("discover",)), templates)
-    return tuple(reader.loadbalancers), tables, (*reader.lb_errors, *templates.lb_errors)
+        tables = read_name_tables(discover_table, FromFile(document, ("discover",)), domain_reader)
+    return tuple(reader.loadbalancers), tables, (*reader.lb_errors, *domain_reader.lb_errors)
 
 
-def _read_defaults(values: SettingValues, findings: ProblemCollector) -> dict[str, object]:
+def _read_defaults(values: SettingValues, problems: ProblemCollector) -> dict[str, object]:
     """Return the `Policy` fields that the top of the file sets for all load balancers."""
     if (document := values.document) is None:
         return {}
     defaults = {key: document.values[key] for key in DEFAULT_KEYS if key in document.values}
-    return read_keys(defaults, DEFAULT_KEYS, FromFile(document, ()), {}, findings)
+    return read_keys(defaults, DEFAULT_KEYS, FromFile(document, ()), {}, problems)
 
 
-def _read_tables(
-    values: SettingValues, environ: Mapping[str, str], findings: ProblemCollector
+def _read_guard_and_octodns(
+    values: SettingValues, environ: Mapping[str, str], problems: ProblemCollector
 ) -> tuple[GuardSettings, OctodnsTable]:
     document = values.document
     guard: GuardSettings = GuardSettings()
-    table = OctodnsTable()
+    octodns_table = OctodnsTable()
     if document is None:
-        return guard, table
+        return guard, octodns_table
     if "guard" in document.values:
         origin = FromFile(document, ("guard",))
-        guard = read_guard(document.values["guard"], origin, findings)
+        guard = read_guard(document.values["guard"], origin, problems)
     if "octodns" in document.values:
         origin = FromFile(document, ("octodns",))
-        table = read_octodns(document.values["octodns"], origin, environ, findings)
-    return guard, table
+        octodns_table = read_octodns_table(document.values["octodns"], origin, environ, problems)
+    return guard, octodns_table
 
 
 def _read_notify(
-    values: SettingValues, environ: Mapping[str, str], findings: ProblemCollector
+    values: SettingValues, environ: Mapping[str, str], problems: ProblemCollector
 ) -> NotifyConfig | None:
     document = values.document
     if document is None or "notify" not in document.values:
         return None
     origin = FromFile(document, ("notify",))
-    return read_notify(document.values["notify"], origin, environ, findings)
+    return read_notify_table(document.values["notify"], origin, environ, problems)
 
 
 def _build_config(
@@ -212,17 +212,17 @@ def _build_config(
     provider: ProviderParts,
     notify: NotifyConfig | None,
     environ: Mapping[str, str],
-    findings: ProblemCollector,
+    problems: ProblemCollector,
 ) -> Config:
     """Build the `Config` from validated values; all required settings are known to be present."""
     election, instance_id = v[Config.election], v[Config.instance_id]
     raft = _raft_config(v) if election == "raft" else None
-    secrets = [*provider.secrets, v[EtcdConfig.password], *secrets_in_headers(loadbalancers)]
+    secrets = [*provider.secrets, v[EtcdConfig.password], *health_check_secrets(loadbalancers)]
     if notify is not None:
         secrets += notify.secrets
     for secret in secrets:
         if secret is not None and secret.file is not None:
-            findings.note_path(f"file:{secret.file}", secret.file)
+            problems.record_path(f"file:{secret.file}", secret.file)
     return v.build_section(
         Config,
         loadbalancers=tuple(lb for lb in loadbalancers if not lb.table),
@@ -236,7 +236,7 @@ def _build_config(
         raft=raft,
         kubernetes=v.build_section(KubernetesConfig) if election == "k8s" else None,
         notify=notify,
-        warnings=findings.warnings,
+        warnings=problems.warnings,
         secrets=tuple(secret for secret in secrets if secret is not None),
         by_flag={flag.name: v[flag] for flag in FLAGS},
         section=provider.section,
@@ -248,10 +248,10 @@ def _healthd_config(values: SettingValues, raft: RaftConfig | None) -> HealthdCo
 
     If it is configured on the member's host name, it listens on all interfaces, as Raft does.
     """
-    listen: Address = values[HealthdConfig.listen]
-    if raft is not None and not raft.bind.host and listen.host == raft.address.host:
-        listen = Address("", listen.port)
-    return values.build_section(HealthdConfig, listen=listen)
+    listen_address: Address = values[HealthdConfig.listen]
+    if raft is not None and not raft.bind.host and listen_address.host == raft.address.host:
+        listen_address = Address("", listen_address.port)
+    return values.build_section(HealthdConfig, listen=listen_address)
 
 
 def _raft_config(values: SettingValues) -> RaftConfig:
@@ -284,12 +284,12 @@ def socket_directories(environ: Mapping[str, str]) -> tuple[Path, ...]:
 
 def default_control_socket(instance_id: str, environ: Mapping[str, str]) -> Path:
     *preferred_dirs, fallback_dir = socket_directories(environ)
-    directory = next((path for path in preferred_dirs if _is_usable(path)), fallback_dir)
+    directory = next((path for path in preferred_dirs if _is_writable_dir(path)), fallback_dir)
     return directory / f"{instance_id}.sock"
 
 
 def default_state_dir(environ: Mapping[str, str]) -> Path:
-    if _is_usable(SYSTEM_STATE_DIR):
+    if _is_writable_dir(SYSTEM_STATE_DIR):
         return SYSTEM_STATE_DIR
     state_home = environ.get("XDG_STATE_HOME", "")
     if state_home.startswith("/"):
@@ -297,7 +297,7 @@ def default_state_dir(environ: Mapping[str, str]) -> Path:
     return Path(_home_directory(environ), ".local", "state", "dnslb")
 
 
-def _is_usable(directory: Path) -> bool:
+def _is_writable_dir(directory: Path) -> bool:
     """Return whether ``directory`` is writable or can be created."""
     existing_dir = directory if is_dir(directory) else directory.parent
     return is_dir(existing_dir) and os.access(existing_dir, os.W_OK | os.X_OK)

@@ -27,8 +27,8 @@ class AccessDenied(Exception):
     ``kind`` and ``details`` are added to the error response.
     """
 
-    def __init__(self, sentence: str, kind: str = "denied", **details: str) -> None:
-        super().__init__(sentence)
+    def __init__(self, message: str, kind: str = "denied", **details: str) -> None:
+        super().__init__(message)
         self.kind = kind
         self.details: Mapping[str, str] = details
 
@@ -41,42 +41,42 @@ class AccessPolicy:
     another. The control socket does not use this class; its file mode controls access.
     """
 
-    socket: str
+    socket_path: str
     """Path of the control socket, which error messages point to."""
-    insecure: bool = False
+    allows_plaintext: bool = False
     """Whether to serve remote clients without TLS (``--raft-insecure``)."""
 
-    def check(self, request: ServerRequest) -> None:
+    def authorize(self, request: ServerRequest) -> None:
         """Raise `AccessDenied` if the client may not make this request, or `Malformed` if it cannot
         be parsed.
         """
-        changes = not is_read_only(request)
+        is_write = not is_read_only(request)
         if request.peer.certificate is None:
-            self._check_plaintext(request.peer, changes)
+            self._check_plaintext(request.peer, is_write)
         else:
-            _check_roles(request.peer, request.peer.certificate.roles, changes)
+            _check_roles(request.peer, request.peer.certificate.roles, is_write)
 
-    def _check_plaintext(self, peer: PeerIdentity, changes: bool) -> None:
-        if not (self.insecure or _is_local(peer)):
+    def _check_plaintext(self, peer: PeerIdentity, is_write: bool) -> None:
+        if not (self.allows_plaintext or _is_local(peer)):
             raise AccessDenied(
                 "this member has no TLS certificate, so it accepts only local clients. Run "
                 "the command on its host. For remote access, create certificates with dnslb pki "
                 "init, and set --raft-ca, --raft-crt and --raft-key on all members"
             )
-        if changes:
+        if is_write:
             raise AccessDenied(
                 "without TLS, this port is read-only: send commands through the control "
-                f"socket {self.socket} on the member's host",
+                f"socket {self.socket_path} on the member's host",
                 "control-socket",
-                socket=self.socket,
+                socket=self.socket_path,
             )
 
 
-def _check_roles(peer: PeerIdentity, roles: frozenset[str], changes: bool) -> None:
-    if roles & (READ_ROLES if not changes else {OPERATOR_ROLE}):
+def _check_roles(peer: PeerIdentity, roles: frozenset[str], is_write: bool) -> None:
+    if roles & (READ_ROLES if not is_write else {OPERATOR_ROLE}):
         return
     role_text = f"role {', '.join(sorted(roles))}" if roles else "no role"
-    role_hint = OPERATOR_ROLE if changes else f"viewer or {OPERATOR_ROLE}"
+    role_hint = OPERATOR_ROLE if is_write else f"viewer or {OPERATOR_ROLE}"
     access = "has read-only access" if roles & READ_ROLES else "has no access"
     raise AccessDenied(
         f"{peer} {access}: its certificate has {role_text}, but this request requires {role_hint}. "

@@ -20,10 +20,10 @@ def alert_message(alert: StatusAlert) -> messages.Attention:
     }
 
 
-def linked_alert_message(alert: StatusAlert, names: Container[str]) -> messages.Attention:
-    """Return an alert with its cause and facts; ``names`` has all load balancers."""
+def linked_alert_message(alert: StatusAlert, lb_names: Container[str]) -> messages.Attention:
+    """Return an alert with its cause and facts; ``lb_names`` has all load balancers."""
     message = alert_message(alert)
-    message["part_of"], message["about"] = alert.part_of, alert_facts_message(alert, names)
+    message["part_of"], message["about"] = alert.part_of, alert_facts_message(alert, lb_names)
     facts = alert.facts or NO_FACTS
     group: messages.AlertGroup = {}
     if cause := facts.provider_error or next((kind for kind, _ in facts.causes), ""):
@@ -37,23 +37,23 @@ def linked_alert_message(alert: StatusAlert, names: Container[str]) -> messages.
     return message
 
 
-def alert_facts_message(alert: StatusAlert, names: Container[str]) -> messages.About:
+def alert_facts_message(alert: StatusAlert, lb_names: Container[str]) -> messages.About:
     """Return the machine-readable facts about an alert.
 
-    ``names`` contains the names of all load balancers.
+    ``lb_names`` contains the names of all load balancers.
     """
     facts = alert.facts
     if facts is None:
-        return legacy_text.about(alert.kind, alert.subject, alert.sentence, alert.next, names)
+        return legacy_text.about(alert.kind, alert.subject, alert.sentence, alert.next, lb_names)
     message: messages.About = {}
     if facts.held_ids:
         message["held"] = list(facts.held_ids)
     # The subject may be an RRset, written as "NAME TYPE".
     candidates = (alert.subject.partition(" ")[0], facts.name)
-    if name := next((candidate for candidate in candidates if candidate in names), None):
+    if name := next((candidate for candidate in candidates if candidate in lb_names), None):
         message["name"] = name
     # List only names that this instance knows, since the leader's configuration may have others.
-    if known_names := [candidate for candidate in facts.names if candidate in names]:
+    if known_names := [candidate for candidate in facts.names if candidate in lb_names]:
         message["names"] = known_names
     if facts.server:
         message["server"] = facts.server

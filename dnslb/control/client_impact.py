@@ -14,9 +14,9 @@ from dnslb.model.votes.health import DOWN
 _SHOWN_MAX = 3
 
 
-def client_impact(status: Status, in_dns: messages.DeadInDns) -> messages.Impact:
-    """Return the impact on clients; ``in_dns`` has the failed addresses that DNS returns."""
-    if effects := [*_certain_effects(status, in_dns)]:
+def client_impact(status: Status, failed_in_dns: messages.DeadInDns) -> messages.Impact:
+    """Return the impact on clients; ``failed_in_dns`` has the failed addresses that DNS returns."""
+    if effects := [*_certain_effects(status, failed_in_dns)]:
         return {"level": "affected", "sentence": f"clients are affected: {'; '.join(effects)}"}
     if possible_effect := next(_possible_effects(status), None):
         return {"level": "possible", "sentence": f"clients may be affected: {possible_effect}"}
@@ -26,22 +26,22 @@ def client_impact(status: Status, in_dns: messages.DeadInDns) -> messages.Impact
     return {"level": "none", "sentence": text}
 
 
-def _names(names: Sequence[str], one: str, plural_form: str) -> str:
-    return f"{join_limited(sorted(names), _SHOWN_MAX)} {one if len(names) == 1 else plural_form}"
+def _phrase(names: Sequence[str], verb: str, plural_form: str) -> str:
+    return f"{join_limited(sorted(names), _SHOWN_MAX)} {verb if len(names) == 1 else plural_form}"
 
 
-def _subjects(status: Status, kind: Kind) -> list[str]:
+def _alert_subjects(status: Status, kind: Kind) -> list[str]:
     return [alert.subject for alert in status.attention if alert.kind == kind]
 
 
-def _certain_effects(status: Status, in_dns: messages.DeadInDns) -> Iterator[str]:
+def _certain_effects(status: Status, failed_in_dns: messages.DeadInDns) -> Iterator[str]:
     views = status.loadbalancers
     if down_names := [name for name, view in views.items() if view.state == "down"]:
-        yield f"{_names(down_names, 'has', 'have')} no healthy server in DNS"
+        yield f"{_phrase(down_names, 'has', 'have')} no healthy server in DNS"
     degraded = [
-        (o["name"], o["addresses"]) for o in in_dns["of"] if views[o["name"]].state != "down"
+        (o["name"], o["addresses"]) for o in failed_in_dns["of"] if views[o["name"]].state != "down"
     ]
-    if not in_dns["names"]:
+    if not failed_in_dns["names"]:
         # Only the watchdog counts addresses that were removed or have never passed their check.
         alerts = (alert for alert in status.attention if alert.subject in views)
         degraded = [(r.subject, [*r.facts.failed]) for r in alerts if r.facts and r.facts.failed]
@@ -49,13 +49,13 @@ def _certain_effects(status: Status, in_dns: messages.DeadInDns) -> Iterator[str
         name, addresses = degraded[0]
         noun = "address" if len(addresses) == 1 else "addresses"
         text = f"some clients of {name} get the failed {noun} {join_limited(addresses, _SHOWN_MAX)}"
-        overflow = in_dns["names"] - len(in_dns["of"]) + len(degraded) - 1
+        omitted_name_count = failed_in_dns["names"] - len(failed_in_dns["of"]) + len(degraded) - 1
         yield (
-            f"{text}, and DNS has failed addresses for {plural(overflow, 'more name')}"
-            if overflow
+            f"{text}, and DNS has failed addresses for {plural(omitted_name_count, 'more name')}"
+            if omitted_name_count
             else text
         )
-    if zones := _subjects(status, Kind.SIGNATURES_ENDED):
+    if zones := _alert_subjects(status, Kind.SIGNATURES_ENDED):
         yield f"validating resolvers cannot resolve {join_limited(zones, _SHOWN_MAX)}"
 
 
@@ -64,17 +64,17 @@ def _possible_effects(status: Status) -> Iterator[str]:
     views = status.loadbalancers.values()
     if zones := [zone.name for zone in status.zones.values() if zone.silent]:
         yield f"no name server of {join_limited(zones, _SHOWN_MAX)} gives dnslb a usable response"
-    if _subjects(status, Kind.SERVER_SILENT):
+    if _alert_subjects(status, Kind.SERVER_SILENT):
         yield "the DNS server does not respond to dnslb, and may not be answering clients either"
-    if unknown_lbs := [view for view in views if view.state == "unknown" and not view.unserved]:
-        names = join_limited(sorted(view.name for view in unknown_lbs), _SHOWN_MAX)
-        yield f"the health of {names} is unknown{_minority_view(status, unknown_lbs)}"
-    if unserved_names := [view.name for view in views if view.unserved]:
+    if unknown_lbs := [view for view in views if view.state == "unknown" and not view.is_unserved]:
+        names_text = join_limited(sorted(view.name for view in unknown_lbs), _SHOWN_MAX)
+        yield f"the health of {names_text} is unknown{_minority_votes_text(status, unknown_lbs)}"
+    if unserved_names := [view.name for view in views if view.is_unserved]:
         yield f"DNS does not serve dnslb's records for {join_limited(unserved_names, _SHOWN_MAX)}"
-    if not _subjects(status, Kind.NO_PROVIDER):
+    if not _alert_subjects(status, Kind.NO_PROVIDER):
         yield from _record_uncertainties(status)
-    if family_down := [view for view in views if view.families_lost]:
-        yield f"{family_down[0].name} has no healthy {family_down[0].families_lost[0]} address"
+    if degraded_lbs := [view for view in views if view.families_lost]:
+        yield f"{degraded_lbs[0].name} has no healthy {degraded_lbs[0].families_lost[0]} address"
     for alert in status.attention:
         if alert.severity != "info" and entry_of(alert.kind).may_affect_clients:
             yield entry_of(alert.kind).title
@@ -85,17 +85,17 @@ def _record_uncertainties(status: Status) -> Iterator[str]:
     if unconfirmed_names := [
         view.name for view in views if any(addr.is_unconfirmed for addr in view.down_addresses)
     ]:
-        names = join_limited(unconfirmed_names, _SHOWN_MAX)
-        yield f"an unconfirmed write may have added a failed address to {names}"
+        names_text = join_limited(unconfirmed_names, _SHOWN_MAX)
+        yield f"an unconfirmed write may have added a failed address to {names_text}"
     if empty_names := {view.name for view in views if view.published == ()}:
-        ids = _subjects(status, Kind.HELD_WILDCARD)
+        ids = _alert_subjects(status, Kind.HELD_WILDCARD)
         wildcard_lbs = {change.key.name for change in status.changes if ids and change.id in ids}
         if bare_names := [*(empty_names - wildcard_lbs)]:
             yield (
-                _names(bare_names, "has no addresses of its own", "have no addresses of their own")
+                _phrase(bare_names, "has no addresses of its own", "have no addresses of their own")
                 + " in DNS"
             )
-        yield f"{_names([*wildcard_lbs], 'is', 'are')} still answered by a wildcard"
+        yield f"{_phrase([*wildcard_lbs], 'is', 'are')} still answered by a wildcard"
     for view in views:
         surplus = view.published != view.desired and {*(view.published or ())} - {*view.desired}
         if surplus and (strays := surplus.difference(e.endpoint.address for e in view.endpoints)):
@@ -105,16 +105,16 @@ def _record_uncertainties(status: Status) -> Iterator[str]:
         yield f"the records of {plural(unread_count, 'name')} have not been read"
 
 
-def _minority_view(status: Status, unknown_lbs: Sequence[LoadBalancerView]) -> str:
+def _minority_votes_text(status: Status, unknown_lbs: Sequence[LoadBalancerView]) -> str:
     """Describe what the reporting agents see, if they are too few for a majority."""
-    fresh = [agent for agent in status.agents if agent.fresh]
-    if not fresh or 2 * len(fresh) > len(status.agents):
+    agents = [agent for agent in status.agents if agent.fresh]
+    if not agents or 2 * len(agents) > len(status.agents):
         return ""
-    reporters = (
-        f" without a majority of agents; {_names([a.name for a in fresh], 'reports', 'report')}"
+    prefix = (
+        f" without a majority of agents; {_phrase([a.name for a in agents], 'reports', 'report')}"
     )
-    if not any(DOWN in agent.votes for agent in fresh):
-        return f"{reporters} that no check is failing"
+    if not any(DOWN in agent.votes for agent in agents):
+        return f"{prefix} that no check is failing"
     failures = (
         f"{entry.endpoint.address.removesuffix('.')} "
         f"({'in' if entry.published else 'may be in' if view.published is None else 'not in'} "
@@ -125,7 +125,7 @@ def _minority_view(status: Status, unknown_lbs: Sequence[LoadBalancerView]) -> s
     )
     sample = [*islice(dict.fromkeys(islice(failures, 100)), _SHOWN_MAX + 1)]
     tail = " and more" if len(sample) > _SHOWN_MAX else ""
-    return f"{reporters} failed checks of {', '.join(sample[:_SHOWN_MAX])}{tail}" if sample else ""
+    return f"{prefix} failed checks of {', '.join(sample[:_SHOWN_MAX])}{tail}" if sample else ""
 
 
 def flapping_message(status: Status) -> messages.Flapping | None:

@@ -10,7 +10,7 @@ import trio
 
 from dnslb.control.request_parsing import parse_command_parameters
 from dnslb.errors import CommandRefused, NoLeader
-from dnslb.model.command_stamp import earliest
+from dnslb.model.command_stamp import earliest_stamp
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.net.clock import mono_s
 from dnslb.net.http.messages import ServerRequest
@@ -30,9 +30,9 @@ async def run_command(
     cluster: Cluster,
 ) -> CommandReply:
     """Run the command of ``request``, unless its client goes first. Raises `CommandRefused`."""
-    id_, client_stamp, age_s = parse_command_parameters(request.parameters)
+    client_command_id, client_stamp, age_s = parse_command_parameters(request.parameters)
 
-    async def run() -> CommandReply:
+    async def stamp_and_perform() -> CommandReply:
         stamp = await operations.stamp(age_s + mono_s() - arrived_mono, timeout_s)
         if stamp is None and not operations.status.value.dry_run:
             _require_leader(cluster)
@@ -40,27 +40,27 @@ async def run_command(
         # still there when it was made (`safety.md` 5.9).
         if await request.has_left():
             raise CommandRefused(_DISCONNECT_REASON)
-        own_id = id_ or (secrets.token_hex(8) if stamp else "")
-        stamped_command = replace(command, id=own_id, stamp=earliest(client_stamp, stamp))
+        command_id = client_command_id or (secrets.token_hex(8) if stamp else "")
+        stamped_command = replace(command, id=command_id, stamp=earliest_stamp(client_stamp, stamp))
         remaining_s = max(timeout_s - int(mono_s() - arrived_mono), min(timeout_s, 1.0))
         return await operations.perform(stamped_command, remaining_s)
 
-    return await _while_connected(request, run)
+    return await _while_connected(request, stamp_and_perform)
 
 
 def _require_leader(cluster: Cluster) -> None:
-    view = cluster.view()
-    if view.leader is None and view.role == "removed":
+    cluster_view = cluster.view()
+    if cluster_view.leader is None and cluster_view.role == "removed":
         raise NoLeader(
             "this instance was removed from its cluster, so nothing was changed; "
             "run the command on a current member"
         )
-    if view.leader is None:
+    if cluster_view.leader is None:
         raise NoLeader("no leader is known, so the command cannot run; nothing was changed")
 
 
 async def _while_connected(
-    request: ServerRequest, run: Callable[[], Awaitable[CommandReply]]
+    request: ServerRequest, action: Callable[[], Awaitable[CommandReply]]
 ) -> CommandReply:
     outcome: CommandReply | Exception = CommandRefused(_DISCONNECT_REASON)
 
@@ -73,7 +73,7 @@ async def _while_connected(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(watch_connection)
         try:
-            outcome = await run()
+            outcome = await action()
         except Exception as error:  # noqa: BLE001 - raised again below, outside an exception group
             outcome = error
         nursery.cancel_scope.cancel()

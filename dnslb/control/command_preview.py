@@ -28,10 +28,10 @@ from dnslb.model.views.drain_safety import DrainRemainder, classify_remainder
 from dnslb.model.views.status import EndpointView, LoadBalancerView, Status
 
 ITEMS_SHOWN_MAX = 5
-_count = partial(plural, grouped=True)
+_plural = partial(plural, grouped=True)
 _join = partial(join_limited, most=ITEMS_SHOWN_MAX, keep_dots=True)
 _ADDRESSES_MAX = 6
-_HELD_ID = re.compile("[0-9a-f]{8}")
+_HELD_ID_PATTERN = re.compile("[0-9a-f]{8}")
 _ENDPOINT_COMMANDS = ("drain", "force-up", "force-down", "clear")
 _UNUSED_STATES = {frozenset({"dead"}): "already down", frozenset({"drained"}): "already drained"}
 
@@ -41,11 +41,11 @@ class TargetedEndpoints(NamedTuple):
 
     view: LoadBalancerView
     endpoints: tuple[EndpointView, ...]
-    commands: tuple[int, ...]
+    indexes: tuple[int, ...]
     """Positions, in the command list, of the commands that target this load balancer."""
-    healthy: frozenset[str]
+    healthy_ips: frozenset[str]
     """Addresses whose endpoints all count as healthy."""
-    remain: frozenset[str]
+    remaining_ips: frozenset[str]
     """The healthy addresses that no command targets."""
 
     @property
@@ -55,14 +55,14 @@ class TargetedEndpoints(NamedTuple):
     @property
     def targeted_addresses(self) -> frozenset[str]:
         """The addresses of the targeted endpoints."""
-        return frozenset(entry.endpoint.address for entry in self.endpoints)
+        return frozenset(endpoint_view.endpoint.address for endpoint_view in self.endpoints)
 
     @property
     def remainder(self) -> DrainRemainder:
         """Whether draining the targeted endpoints would leave enough addresses, too few or none."""
         view = self.view
         return classify_remainder(
-            self.healthy, self.targeted_addresses, view.desired, view.min_published
+            self.healthy_ips, self.targeted_addresses, view.desired, view.min_published
         )
 
 
@@ -93,16 +93,16 @@ def _match_targets(
     ``selectors`` holds each command's position in the list and its endpoint selector.
     """
     by_name: dict[str, list[EndpointView]] = {selector: [] for _, selector in selectors}
-    for entry in view.endpoints:
-        for selector in by_name.keys() & {*entry.endpoint.names}:
-            by_name[selector].append(entry)
+    for endpoint_view in view.endpoints:
+        for selector in by_name.keys() & {*endpoint_view.endpoint.aliases}:
+            by_name[selector].append(endpoint_view)
     indexes = tuple(i for i, selector in selectors if by_name[selector])
     if not indexes:
         return None
     targets = dict.fromkeys(entry for _, selector in selectors for entry in by_name[selector])
     down_addrs = {entry.endpoint.address for entry in view.endpoints if entry.counts_as != "living"}
     up_addresses = frozenset(entry.endpoint.address for entry in view.endpoints) - down_addrs
-    target_ips = {entry.endpoint.address for entry in targets}
+    target_ips = {endpoint_view.endpoint.address for endpoint_view in targets}
     return TargetedEndpoints(view, tuple(targets), indexes, up_addresses, up_addresses - target_ips)
 
 
@@ -121,7 +121,7 @@ class PreviewBuilder:
         now: Now,
     ) -> None:
         self._commands = commands
-        self._matches = sorted(matches, key=lambda match: match.commands)
+        self._matches = sorted(matches, key=lambda match: match.indexes)
         self._status = status
         self._changes = {change["id"]: change for change in changes if change["state"] == "held"}
         self._now = now
@@ -133,7 +133,7 @@ class PreviewBuilder:
             "insist": [],
         }
 
-    def message(self) -> messages.Preview:
+    def build(self) -> messages.Preview:
         """Return the preview as an API message. Raises `InvalidValue` for a malformed subject."""
         command = self._commands[0]
         if command.kind in ("approve", "drop"):
@@ -187,7 +187,7 @@ class PreviewBuilder:
                 pass
 
     def _preview_drain(self, match: TargetedEndpoints) -> None:
-        if not match.healthy & match.targeted_addresses:
+        if not match.healthy_ips & match.targeted_addresses:
             states = frozenset(endpoint.counts_as for endpoint in match.endpoints)
             state = _UNUSED_STATES.get(states, "not known to be up")
             if all(e.override and e.override.kind == "force-down" for e in match.endpoints):
@@ -205,7 +205,7 @@ class PreviewBuilder:
         if self._preview["forbids"] is None and any(entry.published for entry in match.endpoints):
             zone = self._status.zones.get(match.view.zone or "")
             ttl_note = f"clients may use the cached address for {match.view.ttl} s (TTL)"
-            if zone is not None and match.view.name in zone.proxied:
+            if zone is not None and match.view.name in zone.proxied_lbs:
                 ttl_note = "the name is proxied, so clients do not wait for a TTL"
             if match.view.rule in ("keep", "all"):
                 self._add_effect("it is in DNS as a last resort, which the drain overrides")
@@ -219,19 +219,21 @@ class PreviewBuilder:
                 "the remaining healthy endpoints (fewer than min-published) take all the load"
             )
             self._preview["confirm"] = True
-            self._preview["insist"] += match.commands
+            self._preview["insist"] += match.indexes
 
     def _warn_priority_failover(self, match: TargetedEndpoints) -> None:
         """Warn if the drain would cause a failover to standby endpoints.
 
         dnslb publishes only the healthy endpoints with the lowest priority number.
         """
-        left = [
-            e.endpoint.priority for e in match.view.endpoints if e.endpoint.address in match.remain
+        priorities = [
+            e.endpoint.priority
+            for e in match.view.endpoints
+            if e.endpoint.address in match.remaining_ips
         ]
-        if left and min(left) > min(e.endpoint.priority for e in match.endpoints):
-            standby_text = _count(left.count(min(left)), "endpoint")
-            self._warn(f"priority {min(left)} takes over with {standby_text}")
+        if priorities and min(priorities) > min(e.endpoint.priority for e in match.endpoints):
+            standby_text = _plural(priorities.count(min(priorities)), "endpoint")
+            self._warn(f"priority {min(priorities)} takes over with {standby_text}")
 
     def _warn_unapproved_failback(self, match: TargetedEndpoints) -> None:
         """Warn if the drain would publish addresses that await manual failback.
@@ -241,16 +243,18 @@ class PreviewBuilder:
         """
         view = match.view
         tiers = [e.endpoint.priority for e in match.endpoints if e.endpoint.address in view.desired]
-        survivors = [e.endpoint for e in view.endpoints if e.endpoint.address in match.remain]
-        if not tiers or not survivors or any(e.counts_as == "unknown" for e in view.endpoints):
+        endpoints_left = [
+            e.endpoint for e in view.endpoints if e.endpoint.address in match.remaining_ips
+        ]
+        if not tiers or not endpoints_left or any(e.counts_as == "unknown" for e in view.endpoints):
             return
         if any(
             e.address in view.desired or e.priority > min(tiers) or is_target(e.address)
-            for e in survivors
+            for e in endpoints_left
         ):
             return
-        best_priority = min(e.priority for e in survivors)
-        added_addresses = sorted({e.address for e in survivors if e.priority == best_priority})
+        best_priority = min(e.priority for e in endpoints_left)
+        added_addresses = sorted({e.address for e in endpoints_left if e.priority == best_priority})
         verb = "is" if len(added_addresses) == 1 else "are"
         self._warn(f"{_join(added_addresses)} {verb} published instead, without failback approval")
 
@@ -264,7 +268,7 @@ class PreviewBuilder:
         else:
             self._add_effect("it is published regardless of its health checks")
         if endpoint_view.verdict.state != "up":
-            votes = self._votes(endpoint_view)
+            votes = self._vote_letters(endpoint_view)
             self._warn(
                 f"{votes.count('d')} of {len(votes)} agents report it down; clients will be "
                 "sent to it anyway"
@@ -272,14 +276,14 @@ class PreviewBuilder:
             self._preview["confirm"] = True
 
     def _preview_force_down(self, match: TargetedEndpoints) -> None:
-        if not match.remain and match.healthy & match.targeted_addresses:
+        if not match.remaining_ips and match.healthy_ips & match.targeted_addresses:
             self._warn(
                 "it is the last healthy endpoint; when-all-down will decide what is published"
             )
             self._preview["confirm"] = True
             return
         self._add_effect(f"it is treated as down; {_format_healthy_change(match)}")
-        if len(match.remain) < (minimum := match.view.min_published):
+        if len(match.remaining_ips) < (minimum := match.view.min_published):
             self._warn(f"min-published is {minimum}, so at least that many addresses stay in DNS")
 
     def _preview_clear(self, match: TargetedEndpoints, command: Command) -> None:
@@ -291,7 +295,7 @@ class PreviewBuilder:
             self._preview["forbids"] = "it no longer has an override"
             return
         self._add_effect("health checks apply again")
-        votes, state = self._votes(endpoint_view), endpoint_view.verdict.state
+        votes, state = self._vote_letters(endpoint_view), endpoint_view.verdict.state
         effect = "no DNS change"
         if state == "up" and not endpoint_view.published:
             is_cname = is_target(endpoint_view.endpoint.address)
@@ -311,69 +315,69 @@ class PreviewBuilder:
             return True
         return (lb, decode_subject(normalize_selector(subject))) in overrides
 
-    def _votes(self, endpoint_view: EndpointView) -> str:
+    def _vote_letters(self, endpoint_view: EndpointView) -> str:
         return VoteLookup(self._status, self._now).vote_letters(endpoint_view)
 
     # --------------------------------------------------------------------------- several of them
 
-    def _preview_batch(self, kind: str) -> None:
+    def _preview_batch(self, command_kind: str) -> None:
         """Preview commands on several endpoints.
 
         Those that would be refused are listed as skipped.
         """
         for match in self._matches:
-            match kind:
+            match command_kind:
                 case "drain":
                     self._preview_batch_drain(match)
                 case "clear":
                     self._preview_batch_clear(match)
                 case _:
-                    self._preview_batch_force(match, kind)
-        matched_indexes = {i for match in self._matches for i in match.commands}
-        unmatched = [i for i in range(len(self._commands)) if i not in matched_indexes]
-        if unmatched:
+                    self._preview_batch_force(match, command_kind)
+        matched_indexes = {i for match in self._matches for i in match.indexes}
+        stale_indexes = [i for i in range(len(self._commands)) if i not in matched_indexes]
+        if stale_indexes:
             self._warn(
-                f"skipping {_count(len(unmatched), 'endpoint')} no longer in the configuration"
+                f"skipping {_plural(len(stale_indexes), 'endpoint')} no longer in the configuration"
             )
-        self._preview["left_out"] = sorted({*self._preview["left_out"], *unmatched})
+        self._preview["left_out"] = sorted({*self._preview["left_out"], *stale_indexes})
         if len(self._preview["left_out"]) == len(self._commands):
             self._preview["forbids"] = (
                 "none of them has an override that can be cleared individually"
-                if kind == "clear"
+                if command_kind == "clear"
                 else "none of them can be drained"
             )
 
     def _preview_batch_drain(self, match: TargetedEndpoints) -> None:
         if match.remainder == "nothing":
             self._warn("skipped: no healthy endpoint would remain", match.name)
-            self._preview["left_out"] += match.commands
+            self._preview["left_out"] += match.indexes
         else:
-            least = match.view.min_published
-            self._add_effect(f"{_format_healthy_change(match)} (min-published {least})", match.name)
+            floor = match.view.min_published
+            self._add_effect(f"{_format_healthy_change(match)} (min-published {floor})", match.name)
             self._warn_below_minimum(match)
             self._warn_priority_failover(match)
             self._warn_unapproved_failback(match)
-        self._list_subjects(match.commands)
+        self._add_subject_list(match.indexes)
 
-    def _preview_batch_force(self, match: TargetedEndpoints, kind: str) -> None:
-        if kind == "force-up":
+    def _preview_batch_force(self, match: TargetedEndpoints, command_kind: str) -> None:
+        if command_kind == "force-up":
             n_down = sum(entry.verdict.state != "up" for entry in match.endpoints)
             self._add_effect(
-                f"{_count(len(match.endpoints), 'endpoint')} forced into DNS", match.name
+                f"{_plural(len(match.endpoints), 'endpoint')} forced into DNS", match.name
             )
             if n_down:
                 self._warn(
-                    f"clients will be sent to {_count(n_down, 'endpoint')} not known to be healthy"
+                    f"clients will be sent to {_plural(n_down, 'endpoint')} not known to be healthy"
                 )
             self._preview["confirm"] |= n_down > 0
         else:
             self._add_effect(_format_healthy_change(match), match.name)
-            if match.healthy and not match.remain:
+            if match.healthy_ips and not match.remaining_ips:
                 self._warn(
                     "no healthy endpoint remains; when-all-down will decide what is published"
                 )
                 self._preview["confirm"] = True
-        self._list_subjects(match.commands)
+        self._add_subject_list(match.indexes)
 
     def _preview_batch_clear(self, match: TargetedEndpoints) -> None:
         """Preview clearing the overrides of several endpoints of one load balancer.
@@ -385,26 +389,26 @@ class PreviewBuilder:
             self._warn(
                 f"{cordon_count} skipped (cordoned in Kubernetes); use kubectl uncordon", match.name
             )
-        held = [r for r in match.endpoints if r.override and not isinstance(r.override, Cordon)]
-        direct = [entry for entry in held if entry.override and not entry.override.site]
-        if site_count := len(held) - len(direct):
+        entries = [r for r in match.endpoints if r.override and not isinstance(r.override, Cordon)]
+        direct = [entry for entry in entries if entry.override and not entry.override.site]
+        if site_count := len(entries) - len(direct):
             self._warn(
                 f"{site_count} skipped (site-wide override); to clear the whole site, select just "
                 "one of its endpoints and press c",
                 match.name,
             )
-        called = [normalize_selector(command.subjects[0]) for command in self._commands]
+        names = [normalize_selector(command.subjects[0]) for command in self._commands]
         cleared_indexes = [
-            i for i in match.commands if any(r.endpoint.matches_selector(called[i]) for r in direct)
+            i for i in match.indexes if any(r.endpoint.matches_selector(names[i]) for r in direct)
         ]
         if direct:
-            restored = sum(entry.verdict.state == "up" and not entry.published for entry in direct)
-            text = f"health checks apply again: {restored} of {len(direct)} endpoints return to DNS"
+            n_added = sum(entry.verdict.state == "up" and not entry.published for entry in direct)
+            text = f"health checks apply again: {n_added} of {len(direct)} endpoints return to DNS"
             self._add_effect(text, match.name)
-            self._list_subjects(cleared_indexes)
-        self._preview["left_out"] += [i for i in match.commands if i not in cleared_indexes]
+            self._add_subject_list(cleared_indexes)
+        self._preview["left_out"] += [i for i in match.indexes if i not in cleared_indexes]
 
-    def _list_subjects(self, indexes: Collection[int]) -> None:
+    def _add_subject_list(self, indexes: Collection[int]) -> None:
         """List the subjects of these commands, so the operator sees every affected endpoint."""
         subjects = [self._commands[i].subjects[0] for i in indexes]
         self._preview["effects"].append({"text": ", ".join(subjects), "lists": True})
@@ -412,17 +416,21 @@ class PreviewBuilder:
     # ------------------------------------------------------------------------------- whole sites
 
     def _preview_site_drain(self) -> None:
-        endpoints = _count(sum(len(match.endpoints) for match in self._matches), "endpoint")
-        names = _count(len(self._matches), "name")
+        endpoints = _plural(sum(len(match.endpoints) for match in self._matches), "endpoint")
+        names = _plural(len(self._matches), "name")
         self._add_effect(
             f"withdraws {endpoints} from {names}; endpoints added to the site later are drained too"
         )
-        if emptied := [match.name for match in self._matches if match.healthy and not match.remain]:
+        if lbs := [
+            match.name for match in self._matches if match.healthy_ips and not match.remaining_ips
+        ]:
             self._warn(
-                f"the site stays in DNS for {_join(emptied)}: there is no healthy "
+                f"the site stays in DNS for {_join(lbs)}: there is no healthy "
                 "endpoint outside this site"
             )
-        short_lbs = [m.name for m in self._matches if 0 < len(m.remain) < m.view.min_published]
+        short_lbs = [
+            m.name for m in self._matches if 0 < len(m.remaining_ips) < m.view.min_published
+        ]
         if short_lbs:
             self._warn(f"{_join(short_lbs)} would have fewer healthy addresses than min-published")
             self._preview["insist"] = [0]
@@ -444,34 +452,34 @@ class PreviewBuilder:
         if site_in(subjects[0]) or subjects[0] in self._status.loadbalancers:
             self._preview_failback(kind, subjects[0])
             return
-        if not all(map(_HELD_ID.fullmatch, subjects)):
+        if not all(map(_HELD_ID_PATTERN.fullmatch, subjects)):
             raise InvalidValue(f"{kind}: expected the id of a held change, a name or a site")
         held_changes = [self._changes[id_] for id_ in subjects if id_ in self._changes]
-        unmatched = [i for i, id_ in enumerate(subjects) if id_ not in self._changes]
-        self._preview["left_out"] = unmatched
+        stale_indexes = [i for i, id_ in enumerate(subjects) if id_ not in self._changes]
+        self._preview["left_out"] = stale_indexes
         if not held_changes:
-            id_list = ", ".join(subjects[:3])
+            ids_text = ", ".join(subjects[:3])
             self._preview["forbids"] = (
-                f"{id_list} is no longer held, or was replaced by another change"
+                f"{ids_text} is no longer held, or was replaced by another change"
             )
         elif kind == "drop":
-            records = "these records" if len(held_changes) > 1 else "this record"
-            self._add_effect(f"DNS stays as it is for {records}")
+            records_text = "these records" if len(held_changes) > 1 else "this record"
+            self._add_effect(f"DNS stays as it is for {records_text}")
             self._add_effect("dnslb asks for approval again if the proposed change differs")
         else:
             self._preview_approve(held_changes)
-            if unmatched:
+            if stale_indexes:
                 self._add_effect(
-                    f"{_count(len(unmatched), 'change')} skipped: no longer held, or replaced "
+                    f"{_plural(len(stale_indexes), 'change')} skipped: no longer held, or replaced "
                     "by another change"
                 )
 
-    def _preview_failback(self, kind: str, subject: str) -> None:
+    def _preview_failback(self, command_kind: str, subject: str) -> None:
         """Preview approving or rejecting the held failback of a site or a load balancer."""
         held_names = {a.subject for a in self._status.attention if a.kind == Kind.HELD_RETURN}
         if subject not in held_names:
             self._preview["forbids"] = "this site or name has no failback waiting for approval"
-        elif kind == "approve":
+        elif command_kind == "approve":
             self._add_effect("the addresses return to DNS immediately")
         else:
             self._add_effect("the addresses stay out of DNS until you approve the failback")
@@ -480,15 +488,15 @@ class PreviewBuilder:
         self._preview["confirm"] = True
         removed_count = sum(len({*c["before"]} - {*c["after"]}) for c in held_changes)
         added_count = sum(len({*c["after"]} - {*c["before"]}) for c in held_changes)
-        withdrawn_text = _count(removed_count, "address", "addresses")
+        withdrawn_text = _plural(removed_count, "address", "addresses")
         self._add_effect(f"applied immediately: {withdrawn_text} withdrawn, {added_count} added")
         emptying_changes = [change for change in held_changes if not change["after"]]
         for change in emptying_changes[:3]:
-            addresses = ", ".join(change["before"][:_ADDRESSES_MAX])
+            addresses_text = ", ".join(change["before"][:_ADDRESSES_MAX])
             record = f"{change['name']} {change['type']}"
-            self._warn(f"deletes the record {record} with {addresses}")
+            self._warn(f"deletes the record {record} with {addresses_text}")
         if len(emptying_changes) > 3:
-            self._warn(f"and deletes {_count(len(emptying_changes) - 3, 'more record')}")
+            self._warn(f"and deletes {_plural(len(emptying_changes) - 3, 'more record')}")
         if removed_count:
             self._warn("approving overrides the safety check that held this withdrawal")
         self._add_effect("the approval covers exactly these addresses and expires in ten minutes")
@@ -512,6 +520,6 @@ class PreviewBuilder:
 
 
 def _format_healthy_change(match: TargetedEndpoints) -> str:
-    before, after = len(match.healthy), len(match.remain)
-    change = f"stay at {after}" if before == after else f"drop from {before} to {after}"
-    return f"healthy endpoints {change}"
+    old_count, count = len(match.healthy_ips), len(match.remaining_ips)
+    change_text = f"stay at {count}" if old_count == count else f"drop from {old_count} to {count}"
+    return f"healthy endpoints {change_text}"

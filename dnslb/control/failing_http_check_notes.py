@@ -16,9 +16,9 @@ _RATE_LIMIT_NOTE = (
 )
 
 
-def request_notes(status: Status, view: LoadBalancerView) -> list[str]:
+def failing_check_notes(status: Status, lb_view: LoadBalancerView) -> list[str]:
     """Return the Host headers that got a bad response, and whether a rate limit may be at fault."""
-    failures = list(_bad_responses(status, view))
+    failures = list(_bad_responses(status, lb_view))
     notes = []
     if hosts := [f'"Host: {host}"' for host in dict.fromkeys(_host(m) for m, _ in failures)]:
         suffix = ", ..." if hosts[_HOSTS_SHOWN_MAX:] else ""
@@ -27,9 +27,9 @@ def request_notes(status: Status, view: LoadBalancerView) -> list[str]:
     return notes + [_RATE_LIMIT_NOTE.format(status=code) for code in limit_codes]
 
 
-def _bad_responses(status: Status, view: LoadBalancerView) -> Iterator[tuple[Monitor, Reason]]:
+def _bad_responses(status: Status, lb_view: LoadBalancerView) -> Iterator[tuple[Monitor, Reason]]:
     reports = [agent.report for agent in status.agents if agent.fresh and agent.report is not None]
-    indexes = (i for entry in view.endpoints for i in (entry.monitor_index, *entry.others))
+    indexes = (i for e in lb_view.endpoints for i in (e.monitor_index, *e.other_indexes))
     for monitor in (status.monitors.monitors[i] for i in indexes if i is not None):
         for report in reports if monitor.protocol in HTTP_PORTS else ():
             i = report.monitors.index_of.get(monitor)

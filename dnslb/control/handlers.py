@@ -45,7 +45,7 @@ from dnslb.control.serializers import (
     InstanceInfo,
     RoundTripLookup,
     endpoint_chunks,
-    list_chunks,
+    json_list_chunks,
     no_http_status,
     no_round_trip,
     to_json,
@@ -81,7 +81,7 @@ JSON_LINES = "application/x-ndjson"
 _KINDS = {400: "bad-request", 404: "not-found", 405: "bad-request", 409: "refused", 503: "busy"}
 
 
-Reload = Callable[[], Awaitable[CommandReply]]
+ReloadCallback = Callable[[], Awaitable[CommandReply]]
 
 
 class ObjectNotFound(LookupError):
@@ -97,11 +97,11 @@ class ControlHandlers:
         cluster: Cluster,
         info: InstanceInfo,
         clock: Clock,
-        forward: ForwardToLeader | None = None,
-        round_trip_s: RoundTripLookup = no_round_trip,
-        status_of: HttpStatusLookup = no_http_status,
+        forward_to_leader: ForwardToLeader | None = None,
+        get_round_trip_s: RoundTripLookup = no_round_trip,
+        get_http_status: HttpStatusLookup = no_http_status,
         *,
-        reload: Reload | None = None,
+        reload_config: ReloadCallback | None = None,
         history: HistoryQueries | None = None,
         take_snapshot: Callable[[], Awaitable[Backup]] | None = None,
     ) -> None:
@@ -109,56 +109,56 @@ class ControlHandlers:
         self._cluster = cluster
         self._info = info
         self._clock = clock
-        self._forward = forward
-        self._built_in_agent = BuiltInAgent(info.instance_id, round_trip_s, status_of)
-        self._leader_cache = LeaderCache(forward, cluster, clock)
+        self._forward = forward_to_leader
+        self._built_in_agent = BuiltInAgent(info.instance_id, get_round_trip_s, get_http_status)
+        self._leader_cache = LeaderCache(forward_to_leader, cluster, clock)
         self._watchers = WatchStreams(operations, cluster, info, clock, self._leader_cache)
-        self._names: dict[int, str] = {}
-        self._reload = reload
+        self._user_names_by_uid: dict[int, str] = {}
+        self._reload_config = reload_config
         self._history_queries = history
         self._take_snapshot = take_snapshot
         self._routes = Routes(
             {
-                ("GET", f"{PREFIX}/status"): self.status,
-                ("GET", f"{PREFIX}/members"): self.members,
-                ("GET", f"{PREFIX}/endpoints"): self.endpoints,
-                ("GET", f"{PREFIX}/changes"): self.changes,
-                ("GET", f"{PREFIX}/events"): self.events,
-                ("GET", f"{PREFIX}/overrides"): self.overrides,
-                ("GET", f"{PREFIX}/why/*"): self.why,
-                ("GET", f"{PREFIX}/availability"): self.availability,
-                ("GET", f"{PREFIX}/snapshot"): self.snapshot,
+                ("GET", f"{PREFIX}/status"): self.get_status,
+                ("GET", f"{PREFIX}/members"): self.get_members,
+                ("GET", f"{PREFIX}/endpoints"): self.get_endpoints,
+                ("GET", f"{PREFIX}/changes"): self.get_changes,
+                ("GET", f"{PREFIX}/events"): self.get_events,
+                ("GET", f"{PREFIX}/overrides"): self.get_overrides,
+                ("GET", f"{PREFIX}/why/*"): self.get_explanation,
+                ("GET", f"{PREFIX}/availability"): self.get_availability,
+                ("GET", f"{PREFIX}/snapshot"): self.get_snapshot,
                 ("GET", f"{PREFIX}/watch"): self.watch,
-                ("GET", f"{PREFIX}/stamp"): self.stamp,
-                ("POST", f"{PREFIX}/preview"): self.preview,
-                ("POST", f"{PREFIX}/commands"): self.command,
-                ("POST", f"{PREFIX}/raft"): self.raft,
-                ("POST", f"{PREFIX}/reload"): self.reload,
+                ("GET", f"{PREFIX}/stamp"): self.get_command_stamp,
+                ("POST", f"{PREFIX}/preview"): self.preview_commands,
+                ("POST", f"{PREFIX}/commands"): self.post_command,
+                ("POST", f"{PREFIX}/raft"): self.post_raft_command,
+                ("POST", f"{PREFIX}/reload"): self.reload_config,
             }
         )
 
     async def __call__(
-        self, request: ServerRequest, permission: AccessPolicy | None = None
+        self, request: ServerRequest, access_policy: AccessPolicy | None = None
     ) -> Response:
         """Route a request and turn errors into JSON responses.
 
-        If ``permission`` is None, every client that can connect has full access.
+        If ``access_policy`` is None, every client that can connect has full access.
         """
         try:
-            if permission is not None:
-                permission.check(request)
+            if access_policy is not None:
+                access_policy.authorize(request)
             return await self._routes(request)
         except AccessDenied as error:
-            return self._error(403, str(error), kind=error.kind, details=error.details)
+            return self._error(403, str(error), kind=error.kind, extra_fields=error.details)
         except Malformed as error:
             return self._error(400, str(error))
         except (ObjectNotFound, HistoryUnavailable) as error:
             return self._error(404, str(error))
         except HttpError as error:
-            sentence = str(error)
+            message = str(error)
             if error.status == 404:
-                sentence = f"unknown path {request.path[:80]}; API paths start with {PREFIX}"
-            return self._error(error.status, sentence, headers=error.headers)
+                message = f"unknown path {request.path[:80]}; API paths start with {PREFIX}"
+            return self._error(error.status, message, headers=error.headers)
 
     async def backfill_changes(self) -> None:
         """Load the last hour's DNS changes from the journals when this instance becomes the leader.
@@ -172,7 +172,7 @@ class ControlHandlers:
 
     # --------------------------------------------------------------------------------- queries
 
-    async def status(self, request: ServerRequest) -> Response:
+    async def get_status(self, request: ServerRequest) -> Response:
         leader_changes = await self._leader_cache.poll_changes()
         status, cluster = self._operations.status.value, self._cluster.view()
         message = serializers.status_message(self._info, status, cluster, self._clock.now())
@@ -180,10 +180,10 @@ class ControlHandlers:
             message = with_leader_data(message, leader_changes, self._leader_cache.served_dns)
         return self._json(message)
 
-    async def members(self, request: ServerRequest) -> Response:
+    async def get_members(self, request: ServerRequest) -> Response:
         return self._json(serializers.member_messages(self._cluster.view()))
 
-    async def endpoints(self, request: ServerRequest) -> Response:
+    async def get_endpoints(self, request: ServerRequest) -> Response:
         parameters = request.parameters
         lb = _to_name(parameters["lb"]) if "lb" in parameters else None
         status, now = self._operations.status.value, self._clock.now()
@@ -192,20 +192,22 @@ class ControlHandlers:
         selector, services = parameters.get("called"), parse_flag_parameter(parameters, "services")
         return self._stream(
             endpoint_chunks(
-                status, now, self._built_in_agent, lb=lb, selector=selector, services=services
+                status, now, self._built_in_agent, lb=lb, selector=selector, with_services=services
             )
         )
 
-    async def changes(self, request: ServerRequest) -> Response:
+    async def get_changes(self, request: ServerRequest) -> Response:
         parameters = request.parameters
         parse_flag_parameter(parameters, "all")
         if "since" in parameters:
             since_wall = parse_past_time(parameters["since"], self._clock.now())
-            result = await self._history.changes(since_wall, self._operations.status.value.changes)
-            return _with_gap_warning(self._stream(list_chunks(result.value)), result.missing)
-        return await self._from_leader_or_local(request, self._changes)
+            result = await self._history.query_changes(
+                since_wall, self._operations.status.value.changes
+            )
+            return _with_gap_warning(self._stream(json_list_chunks(result.value)), result.missing)
+        return await self._read_from_leader_or_local(request, self._change_chunks)
 
-    async def _changes(self, path: str, parameters: Mapping[str, str]) -> Iterator[bytes]:
+    async def _change_chunks(self, path: str, parameters: Mapping[str, str]) -> Iterator[bytes]:
         include_all = parse_flag_parameter(parameters, "all")
         now = self._clock.now()
         local_changes = (
@@ -213,14 +215,14 @@ class ControlHandlers:
             for change in self._operations.status.value.changes
             if include_all or serializers.is_listed_by_default(change, now)
         )
-        return list_chunks(append_older_changes(local_changes, self._watchers.older_changes))
+        return json_list_chunks(append_older_changes(local_changes, self._watchers.older_changes))
 
-    async def overrides(self, request: ServerRequest) -> Response:
+    async def get_overrides(self, request: ServerRequest) -> Response:
         return self._stream(
-            list_chunks(serializers.active_command_messages(self._operations.status.value))
+            json_list_chunks(serializers.active_command_messages(self._operations.status.value))
         )
 
-    async def why(self, request: ServerRequest) -> Response:
+    async def get_explanation(self, request: ServerRequest) -> Response:
         if len(request.segments) != 3:
             raise Malformed(f"invalid path: expected {PREFIX}/why/NAME")
         name, now = request.segments[2], self._clock.now()
@@ -230,11 +232,11 @@ class ControlHandlers:
             if at_wall < now.wall:
                 result = await self._history_queries.explain_at(self._resolve_name(name), at_wall)
                 return _with_gap_warning(self._json(result.value), result.missing)
-        self._loadbalancer(name)
-        return await self._from_leader_or_local(request, self._why_chunks)
+        self._get_lb_view(name)
+        return await self._read_from_leader_or_local(request, self._why_chunks)
 
     async def _why_chunks(self, path: str, parameters: Mapping[str, str]) -> Iterator[bytes]:
-        view, now = self._loadbalancer(unquote(path.rpartition("/")[2])), self._clock.now()
+        view, now = self._get_lb_view(unquote(path.rpartition("/")[2])), self._clock.now()
         status, time_text = self._operations.status.value, parameters.get("at")
         at_wall = now.wall if time_text is None else parse_past_time(time_text, now)
         message = why_message_at(status, view, at_wall, now, self._built_in_agent)
@@ -243,10 +245,10 @@ class ControlHandlers:
                 serializers.add_service(endpoint, endpoint_view)
         return iter((to_json(message) + b"\n",))
 
-    async def availability(self, request: ServerRequest) -> Response:
+    async def get_availability(self, request: ServerRequest) -> Response:
         parameters, now = request.parameters, self._clock.now()
         since_wall = parse_past_time(parameters.get("since", "7d"), now)
-        rows, gap_warning = await self._history.availability(since_wall, now.wall)
+        rows, gap_warning = await self._history.query_availability(since_wall, now.wall)
         if "lb" in parameters:
             name = _to_name(parameters["lb"])
             names = self._operations.status.value.matching_names(name, {row["lb"] for row in rows})
@@ -255,9 +257,9 @@ class ControlHandlers:
                 raise ObjectNotFound(
                     f"the journal has no data for load balancer {name} in that period"
                 )
-        return _with_gap_warning(self._stream(list_chunks(rows)), gap_warning)
+        return _with_gap_warning(self._stream(json_list_chunks(rows)), gap_warning)
 
-    async def snapshot(self, request: ServerRequest) -> Response:
+    async def get_snapshot(self, request: ServerRequest) -> Response:
         """Return a backup of the state.
 
         It is sent as a JSON string because its checksum covers the exact bytes.
@@ -279,7 +281,7 @@ class ControlHandlers:
             )
         return self._history_queries
 
-    async def _from_leader_or_local(
+    async def _read_from_leader_or_local(
         self,
         request: ServerRequest,
         read_local: Callable[[str, Mapping[str, str]], Awaitable[Iterator[bytes]]],
@@ -312,16 +314,16 @@ class ControlHandlers:
                 )
             if path == f"{PREFIX}/answers":
                 return to_json(served_dns_message(self._operations.status.value))
-            read_local = self._changes if path == f"{PREFIX}/changes" else self._why_chunks
-            parts = []
-            for part in await read_local(path, parameters):
-                parts.append(part)
+            read_local = self._change_chunks if path == f"{PREFIX}/changes" else self._why_chunks
+            chunks = []
+            for chunk in await read_local(path, parameters):
+                chunks.append(chunk)
                 await trio.lowlevel.checkpoint()
-            return b"".join(parts)
+            return b"".join(chunks)
         except (Malformed, ObjectNotFound, HistoryUnavailable) as error:
             raise CommandRefused(str(error)) from error
 
-    async def events(self, request: ServerRequest) -> Response:
+    async def get_events(self, request: ServerRequest) -> Response:
         parameters = request.parameters
         after_seq = parse_count_parameter(parameters, "after")
         follow = parse_flag_parameter(parameters, "follow")
@@ -340,12 +342,12 @@ class ControlHandlers:
                     [entry for entry in entries if entry.at_wall >= since_wall], gap_warning
                 )
             else:
-                result = await self._history_queries.events(since_wall, entries)
+                result = await self._history_queries.query_events(since_wall, entries)
             after_seq = revision
         elif tail is not None:
             after_seq = max(after_seq, revision - tail)
         backlog = result.value if tail is None else result.value[max(0, len(result.value) - tail) :]
-        body = self._event_lines(after_seq, follow, request.closing, backlog)
+        body = self._event_lines(after_seq, follow, request.stop_event, backlog)
         return _with_gap_warning(Response(200, body, JSON_LINES, self._headers()), result.missing)
 
     async def _event_lines(
@@ -368,8 +370,8 @@ class ControlHandlers:
             is_last_round = closing.is_set() or not follow
             entries, revision = log.value, log.revision
             first_seq = revision - len(entries) + 1
-            start = max(after_seq + 1 - first_seq, 0)
-            for chunk in _event_chunks(entries[start:], first_seq + start):
+            start_index = max(after_seq + 1 - first_seq, 0)
+            for chunk in _event_chunks(entries[start_index:], first_seq + start_index):
                 yield chunk
             after_seq = revision
             if is_last_round:
@@ -380,15 +382,15 @@ class ControlHandlers:
                 yield b"\n"
 
     async def watch(self, request: ServerRequest) -> Response:
-        if self._watchers.count >= WATCHERS_MAX:
+        if self._watchers.stream_count >= WATCHERS_MAX:
             raise HttpError(
                 503, f"too many consoles are connected (limit {WATCHERS_MAX}); close one"
             )
-        return Response(200, self._watchers.stream(request.closing), EVENTS, self._headers())
+        return Response(200, self._watchers.stream(request.stop_event), EVENTS, self._headers())
 
     # -------------------------------------------------------------------------------- commands
 
-    async def preview(self, request: ServerRequest) -> Response:
+    async def preview_commands(self, request: ServerRequest) -> Response:
         """Return what the posted commands would do, without executing them."""
         now, previews = self._clock.now(), []
         changes, status = await self._leader_cache.poll_changes(), self._operations.status.value
@@ -400,17 +402,17 @@ class ControlHandlers:
                 for match in find_targets(commands, status):
                     await trio.lowlevel.checkpoint()
                     matches += [] if match is None else [match]
-                previews.append(PreviewBuilder(commands, matches, status, changes, now).message())
+                previews.append(PreviewBuilder(commands, matches, status, changes, now).build())
             except InvalidValue as error:
                 raise Malformed(str(error)) from error
         return self._json(previews)
 
-    async def stamp(self, request: ServerRequest) -> Response:
+    async def get_command_stamp(self, request: ServerRequest) -> Response:
         """Return the stamp for a command that the client is about to send, or null."""
         stamp = await self._operations.stamp(0.0, STAMP_TIMEOUT_S)
         return self._json({"stamp": stamp and stamp.to_text()})
 
-    async def command(self, request: ServerRequest) -> Response:
+    async def post_command(self, request: ServerRequest) -> Response:
         arrived_mono = mono_s()
         issuer = await self._client_name(request.peer)
         command, timeout_s = parse_command(request.body, issuer, self._clock.now().wall)
@@ -424,25 +426,25 @@ class ControlHandlers:
                 cluster=self._cluster,
             )
         except (NoLeader, NotLeader, CommandRefused) as error:
-            return self._refusal(error)
-        extra = {} if reply.clean is None else {"clean": reply.clean}
+            return self._refusal_response(error)
+        fields = {} if reply.clean is None else {"clean": reply.clean}
         return self._json(
-            {"ok": reply.ok, "sentences": list(reply.sentences), **extra}, 200 if reply.ok else 409
+            {"ok": reply.ok, "sentences": list(reply.sentences), **fields}, 200 if reply.ok else 409
         )
 
-    async def raft(self, request: ServerRequest) -> Response:
+    async def post_raft_command(self, request: ServerRequest) -> Response:
         command = parse_cluster_command(request.body, await self._client_name(request.peer))
         try:
             reply = await self._cluster.execute(command)
         except (NoLeader, NotLeader, CommandRefused) as error:
-            return self._refusal(error)
+            return self._refusal_response(error)
         return self._json({"lines": list(reply.lines), "values": dict(reply.values)})
 
-    async def reload(self, request: ServerRequest) -> Response:
+    async def reload_config(self, request: ServerRequest) -> Response:
         """Reload the configuration of this instance only; each cluster member has its own file."""
-        if self._reload is None:
+        if self._reload_config is None:
             return self._error(409, "this instance has no configuration to reload")
-        reply = await self._reload()
+        reply = await self._reload_config()
         if not reply.ok:
             return self._error(409, "\n".join(reply.sentences))
         return self._json({"ok": True, "sentences": list(reply.sentences)})
@@ -454,16 +456,16 @@ class ControlHandlers:
         if peer.credentials is None:
             return str(peer)
         uid = peer.credentials.uid
-        if uid not in self._names:
-            if len(self._names) >= NAMES_MAX:
-                self._names.clear()
+        if uid not in self._user_names_by_uid:
+            if len(self._user_names_by_uid) >= NAMES_MAX:
+                self._user_names_by_uid.clear()
             # The user database may be remote (LDAP, for example), so the lookup can hang or fail.
-            with trio.move_on_after(NAME_LOOKUP_TIMEOUT_S) as timeout:
+            with trio.move_on_after(NAME_LOOKUP_TIMEOUT_S) as timeout_scope:
                 name = await trio.to_thread.run_sync(_user_name, uid, abandon_on_cancel=True)
-            if timeout.cancelled_caught:
+            if timeout_scope.cancelled_caught:
                 return f"uid {uid}"
-            self._names[uid] = name
-        return self._names[uid]
+            self._user_names_by_uid[uid] = name
+        return self._user_names_by_uid[uid]
 
     # ------------------------------------------------------------------------------- responses
 
@@ -484,7 +486,7 @@ class ControlHandlers:
             )
         return name
 
-    def _loadbalancer(self, text: str) -> LoadBalancerView:
+    def _get_lb_view(self, text: str) -> LoadBalancerView:
         """Return the load balancer for any spelling of its name.
 
         Raises `ObjectNotFound` if there is none.
@@ -501,27 +503,27 @@ class ControlHandlers:
     def _json(self, value: object, status: int = 200) -> Response:
         return Response(status, to_json(value) + b"\n", headers=self._headers())
 
-    def _stream(self, parts: Iterator[bytes]) -> Response:
-        return Response(200, _with_checkpoints(parts), headers=self._headers())
+    def _stream(self, chunks: Iterator[bytes]) -> Response:
+        return Response(200, _with_checkpoints(chunks), headers=self._headers())
 
-    def _refusal(self, error: DnslbError) -> Response:
+    def _refusal_response(self, error: DnslbError) -> Response:
         if isinstance(error, InstanceStopping) or not isinstance(error, NoLeader | NotLeader):
             return self._error(409, str(error))
         if isinstance(error, NoLeader):
             return self._error(503, str(error), kind="no-leader")
         leader = {"id": error.leader_id, "address": error.leader_address}
-        return self._error(421, str(error), kind="not-leader", details={"leader": leader})
+        return self._error(421, str(error), kind="not-leader", extra_fields={"leader": leader})
 
     def _error(
         self,
         status: int,
-        sentence: str,
+        message: str,
         *,
         kind: str = "",
-        details: Mapping[str, object] = MappingProxyType({}),
+        extra_fields: Mapping[str, object] = MappingProxyType({}),
         headers: tuple[tuple[str, str], ...] = (),
     ) -> Response:
-        body = {"error": sentence, "kind": kind or _KINDS.get(status, "failed"), **details}
+        body = {"error": message, "kind": kind or _KINDS.get(status, "failed"), **extra_fields}
         return Response(status, to_json(body) + b"\n", headers=(*self._headers(), *headers))
 
 
@@ -560,16 +562,16 @@ def _with_gap_warning(response: Response, gap_warning: str) -> Response:
     return _with_header(response, MISSING_HEADER, gap_warning) if gap_warning else response
 
 
-def _with_header(response: Response, name: str, sentence: str) -> Response:
-    text = " ".join(sentence.split()).encode("ascii", "replace").decode("ascii")
+def _with_header(response: Response, name: str, value: str) -> Response:
+    text = " ".join(value.split()).encode("ascii", "replace").decode("ascii")
     return replace(response, headers=(*response.headers, (name, text)))
 
 
-async def _with_checkpoints(parts: Iterator[bytes]) -> AsyncIterator[bytes]:
+async def _with_checkpoints(chunks: Iterator[bytes]) -> AsyncIterator[bytes]:
     """Yield the non-empty chunks, letting other tasks run after every chunk, even an empty one."""
-    for part in parts:
-        if part:
-            yield part
+    for chunk in chunks:
+        if chunk:
+            yield chunk
         await trio.lowlevel.checkpoint()
 
 

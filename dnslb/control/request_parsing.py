@@ -37,7 +37,7 @@ _KEYS = frozenset(
         *("insist", "delete", "timeout", "wait"),
     )
 )
-_SUBJECTS: Mapping[CommandKind, tuple[int, int, str]] = {
+_SUBJECT_LIMITS_BY_KIND: Mapping[CommandKind, tuple[int, int, str]] = {
     "drain": (1, 1, "one endpoint or site"),
     "force-up": (1, 1, "one endpoint or site"),
     "force-down": (1, 1, "one endpoint or site"),
@@ -65,37 +65,37 @@ def parse_command_parameters(parameters: Mapping[str, str]) -> tuple[str, Stamp 
 
     They are query parameters because older releases ignore those, but reject unknown keys.
     """
-    id_, text = parameters.get("id", ""), parameters.get("stamp")
-    if not _COMMAND_ID.fullmatch(id_):
+    command_id, text = parameters.get("id", ""), parameters.get("stamp")
+    if not _COMMAND_ID.fullmatch(command_id):
         raise Malformed("id: expected at most 64 letters, digits and hyphens")
     try:
         stamp = None if text is None else Stamp.from_text(text)
     except InvalidValue as error:
         raise Malformed(f"stamp: {error}; expected the value from GET /v1/stamp") from error
-    return id_, stamp, min(parse_count_parameter(parameters, "age_ms") / 1000, _AGE_S_MAX)
+    return command_id, stamp, min(parse_count_parameter(parameters, "age_ms") / 1000, _AGE_S_MAX)
 
 
 def parse_preview_request(body: bytes, wall_s: float) -> list[list[Command]]:
     """Parse a preview request into lists of commands. Raises `Malformed` if it is invalid."""
     raw_commands = _decode_object(body).get("orders")
-    lists = raw_commands if isinstance(raw_commands, list) else []
-    if not 0 < len(lists) <= PREVIEW_LISTS_MAX:
+    command_lists = raw_commands if isinstance(raw_commands, list) else []
+    if not 0 < len(command_lists) <= PREVIEW_LISTS_MAX:
         raise Malformed(f"orders: expected 1 to {PREVIEW_LISTS_MAX} lists of commands")
-    return [[*_parse_command_list(commands, wall_s)] for commands in lists]
+    return [[*_parse_command_list(commands, wall_s)] for commands in command_lists]
 
 
-def _parse_command_list(commands: object, wall_s: float) -> Iterator[Command]:
-    if not isinstance(commands, list) or not 0 < len(commands) <= SUBJECTS_MAX:
+def _parse_command_list(raw_commands: object, wall_s: float) -> Iterator[Command]:
+    if not isinstance(raw_commands, list) or not 0 < len(raw_commands) <= SUBJECTS_MAX:
         raise Malformed(f"orders: expected 1 to {SUBJECTS_MAX} commands in each list")
-    for fields in commands:
-        if not isinstance(fields, dict) or fields.get("kind") != commands[0].get("kind"):
+    for fields in raw_commands:
+        if not isinstance(fields, dict) or fields.get("kind") != raw_commands[0].get("kind"):
             raise Malformed("orders: all commands in a list must be of the same kind")
         command, _ = _to_command(fields, "", wall_s)
         if command.kind not in PREVIEWABLE_KINDS or len(command.subjects) != 1:
-            kinds = ", ".join(PREVIEWABLE_KINDS)
+            allowed_kinds_text = ", ".join(PREVIEWABLE_KINDS)
             raise Malformed(
                 "orders: each command needs exactly one subject, and its kind must be one of "
-                f"{kinds}"
+                f"{allowed_kinds_text}"
             )
         yield command
 
@@ -108,16 +108,16 @@ def _to_command(fields: Mapping[str, object], issuer: str, wall_s: float) -> tup
     if kind is None:
         raise Malformed(f"kind: expected one of {', '.join(COMMAND_KINDS)}")
     subjects = _texts(fields, "subjects")
-    count_min, count_max, expected = _SUBJECTS[kind]
+    count_min, count_max, expected_text = _SUBJECT_LIMITS_BY_KIND[kind]
     if not count_min <= len(subjects) <= count_max:
-        raise Malformed(f"subjects: {kind} takes {expected}")
+        raise Malformed(f"subjects: {kind} takes {expected_text}")
     command = Command(
         kind=kind,
         subjects=subjects,
         by=issuer,
-        reason=_reason(fields),
+        reason=_parse_reason(fields),
         lb=_text(fields, "lb") or None,
-        expires_wall=_expiry(fields, wall_s),
+        expires_wall=_parse_expiry(fields, wall_s),
         insist=_flag(fields, "insist"),
         delete=_flag(fields, "delete"),
         wait=_flag(fields, "wait"),
@@ -176,7 +176,7 @@ def _text(fields: Mapping[str, object], key: str) -> str:
     return "" if value is None else _check_text(value, key)
 
 
-def _reason(fields: Mapping[str, object]) -> str:
+def _parse_reason(fields: Mapping[str, object]) -> str:
     text = _text(fields, "reason")
     return text if without_joiners(text).strip() else ""
 
@@ -221,7 +221,7 @@ def _number_field(fields: Mapping[str, object], key: str) -> float | None:
     return float(value)
 
 
-def _expiry(fields: Mapping[str, object], wall_s: float) -> float | None:
+def _parse_expiry(fields: Mapping[str, object], wall_s: float) -> float | None:
     """Return the wall-clock time at which the override expires, or None if it never does."""
     for_s = _number_field(fields, "for_seconds")
     expiry_text = _text(fields, "expires_at")

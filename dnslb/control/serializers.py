@@ -80,10 +80,10 @@ def time_or_none(wall_s: float | None) -> str | None:
 
 
 def status_message(
-    info: InstanceInfo, status: Status, cluster: ClusterView, now: Now
+    instance_info: InstanceInfo, status: Status, cluster: ClusterView, now: Now
 ) -> messages.Status:
     lbs = list(status.loadbalancers.values())
-    changes = [change.state for change in status.changes]
+    change_states = [change.state for change in status.changes]
     leader = cluster.leader
     unhealthy_lbs = sorted(
         (view for view in lbs if view.state != "healthy"),
@@ -91,29 +91,29 @@ def status_message(
     )
     overrides = sorted(status.operator.overrides.values(), key=attrgetter("created_wall"))
     return {
-        "instance_id": info.instance_id,
-        "owner_id": info.owner_id,
-        "version": info.version,
-        "election": info.election,
+        "instance_id": instance_info.instance_id,
+        "owner_id": instance_info.owner_id,
+        "version": instance_info.version,
+        "election": instance_info.election,
         "role": cluster.role,
         "leader": None if leader is None else {"id": leader[0], "address": leader[1]},
         "term": cluster.term,
-        "provider": info.provider,
-        "fenced": info.fenced,
+        "provider": instance_info.provider,
+        "fenced": instance_info.fenced,
         "paused": status.is_paused,
         "dry_run": status.dry_run,
-        "uptime_seconds": round(now.boot - info.start_time.boot, 3),
-        "port": info.port,
+        "uptime_seconds": round(now.boot - instance_info.start_time.boot, 3),
+        "port": instance_info.port,
         "loadbalancers": _count_by_state(lbs),
-        "pending_changes": changes.count("pending") + changes.count("applying"),
-        "held_changes": changes.count("held"),
+        "pending_changes": change_states.count("pending") + change_states.count("applying"),
+        "held_changes": change_states.count("held"),
         "withdrawing": sum(map(_is_withdrawing, lbs)),
         "stale": leader is None,
         "attention": [linked_alert_message(a, status.loadbalancers) for a in status.attention],
         "at": to_time(now.wall),
         "revision": status.revision,
         "cluster_id": cluster.cluster_id,
-        "socket": info.socket,
+        "socket": instance_info.socket,
         # Use the precomputed counts: iterating would build a view for each of thousands of
         # endpoints.
         "endpoints": {
@@ -147,8 +147,8 @@ def _count_by_state(lbs: list[LoadBalancerView]) -> messages.LoadBalancerCounts:
     }
 
 
-def _is_withdrawing(view: LoadBalancerView) -> bool:
-    return view.published != view.desired and not set(view.published or ()).issubset(view.desired)
+def _is_withdrawing(lb: LoadBalancerView) -> bool:
+    return lb.published != lb.desired and not set(lb.published or ()).issubset(lb.desired)
 
 
 def site_message(site: SiteView) -> messages.Site:
@@ -250,7 +250,7 @@ def member_messages(cluster: ClusterView) -> list[messages.Member]:
 # ----------------------------------------------------------------------------------- endpoints
 
 
-def endpoint_message(lb: str, view: EndpointView, votes: VoteLookup) -> messages.Endpoint:
+def endpoint_message(lb: str, view: EndpointView, vote_lookup: VoteLookup) -> messages.Endpoint:
     message: messages.Endpoint = {
         "lb": lb,
         "endpoint": view.endpoint.label,
@@ -259,13 +259,13 @@ def endpoint_message(lb: str, view: EndpointView, votes: VoteLookup) -> messages
         "override": override_message(view.override),
         "published": view.published,
         "since": to_time(view.since_wall),
-        "votes": votes.for_endpoint(view),
+        "votes": vote_lookup.for_endpoint(view),
         "reason": view.reason,
         "counts_as": view.counts_as,
         "priority": view.endpoint.priority,
         "flaps": view.flaps,
         "site": view.endpoint.site or None,
-        "history": votes.recent_results.levels(view.monitor_index).combined_levels,
+        "history": vote_lookup.recent_results.levels(view.monitor_index).combined_levels,
         "settles_at": time_or_none(view.settles_wall),
     }
     if view.asks:
@@ -343,7 +343,7 @@ def change_message(change: ChangeView) -> messages.Change:
 
 def availability_message(stats: AvailabilityStats) -> messages.Availability:
     endpoint = Endpoint.from_id(stats.endpoint) if stats.endpoint else None
-    withdrawal_s = stats.withdrawal_s
+    withdrawal_s = stats.median_withdrawal_s
     return {
         "lb": stats.lb,
         "endpoint": None if endpoint is None else endpoint.label,
@@ -378,14 +378,14 @@ def override_list_entry(override: Override, status: Status) -> messages.Standing
 
 def active_command_messages(status: Status) -> list[messages.StandingOrder]:
     """Return all active overrides, followed by pauses, approvals, rejections and deletions."""
-    operator = status.operator
-    rows = [override_list_entry(override, status) for override in operator.overrides.values()]
-    for pause in operator.pauses.values():
+    operator_state = status.operator
+    rows = [override_list_entry(override, status) for override in operator_state.overrides.values()]
+    for pause in operator_state.pauses.values():
         row = _command_entry("pause", pause.scope or "all DNS changes", pause)
         rows.append({**row, "reason": pause.reason, "expires_at": time_or_none(pause.expires_wall)})
-    rows += [_command_entry("approve", id_, a) for id_, a in operator.approvals.items()]
-    rows += [_command_entry("drop", id_, a) for id_, a in operator.dropped.items()]
-    rows += [_command_entry("delete", name, a) for name, a in operator.deletions.items()]
+    rows += [_command_entry("approve", key, a) for key, a in operator_state.approvals.items()]
+    rows += [_command_entry("drop", held_id, a) for held_id, a in operator_state.dropped.items()]
+    rows += [_command_entry("delete", name, a) for name, a in operator_state.deletions.items()]
     return rows
 
 
@@ -463,7 +463,7 @@ class BuiltInAgent(NamedTuple):
     """This instance's built-in agent, the only one whose round-trip times are known here."""
 
     name: str
-    round_trip_s: RoundTripLookup
+    round_trip_s_of: RoundTripLookup
     http_status_of: HttpStatusLookup = no_http_status
 
 
@@ -505,19 +505,19 @@ class VoteLookup:
                 vote_strings.append("")
         return vote_strings
 
-    def _vote(self, agent: AgentView, monitor_index: int | None) -> tuple[int | None, str]:
+    def _latest_vote(self, agent: AgentView, monitor_index: int | None) -> tuple[int | None, str]:
         """Return an agent's latest vote on a monitor (None if it has none) and its message."""
         report = agent.report
         if report is None:
             return None, "no report yet"
-        index = monitor_index
-        if index is not None and report.monitors is not self._monitors:
-            index = report.monitors.index_of.get(self._monitors.monitors[index])
-        if index is None:
+        report_index = monitor_index
+        if report_index is not None and report.monitors is not self._monitors:
+            report_index = report.monitors.index_of.get(self._monitors.monitors[report_index])
+        if report_index is None:
             return None, "not checked yet"
-        vote, message = report.votes[index], str(report.reasons.get(index, ""))
+        vote, message = report.votes[report_index], str(report.reasons.get(report_index, ""))
         if vote == UNKNOWN and not message:
-            message = _no_vote_reason(report, index)
+            message = _no_vote_reason(report, report_index)
         return vote, message
 
     def for_endpoint(self, view: EndpointView) -> dict[str, AgentVote]:
@@ -525,7 +525,7 @@ class VoteLookup:
         votes: dict[str, AgentVote] = {}
         recent_levels = self.recent_results.levels(view.monitor_index).by_agent
         for agent, age_s in zip(self._agents, self._report_ages, strict=True):
-            vote, message = self._vote(agent, view.monitor_index)
+            vote, message = self._latest_vote(agent, view.monitor_index)
             vote_name = VOTE_NAMES[vote or 0]
             if vote is not None and not agent.fresh:
                 reason = "not reporting"
@@ -538,11 +538,11 @@ class VoteLookup:
                 votes[agent.name]["history"] = recent_levels[agent.name]
         built_in = self._built_in_agent
         if built_in is not None and built_in.name in votes:
-            rtt_s = built_in.round_trip_s(view.endpoint.monitor)
+            rtt_s = built_in.round_trip_s_of(view.endpoint.monitor)
             if rtt_s is not None:
                 votes[built_in.name]["round_trip_seconds"] = round(rtt_s, 6)
-            if status := built_in.http_status_of(view.endpoint.monitor):
-                votes[built_in.name]["status"] = status
+            if http_status := built_in.http_status_of(view.endpoint.monitor):
+                votes[built_in.name]["status"] = http_status
         return votes
 
     def vote_letters(self, view: EndpointView) -> str:
@@ -554,7 +554,7 @@ class VoteLookup:
             return "?" * len(self._agents)
         return "".join(
             [
-                letters[index] if letters else VOTE_LETTERS[self._vote(agent, index)[0] or 0]
+                letters[index] if letters else VOTE_LETTERS[self._latest_vote(agent, index)[0] or 0]
                 for letters, agent in zip(self._letters_by_agent, self._agents, strict=True)
             ]
         )
@@ -587,29 +587,29 @@ def endpoint_chunks(
     *,
     lb: str | None = None,
     selector: str | None = None,
-    services: bool = False,
+    with_services: bool = False,
 ) -> Iterator[bytes]:
     """Yield a JSON list of `messages.Endpoint` in chunks.
 
     ``lb`` restricts the list to one load balancer, at every provider that the name refers to.
-    ``selector`` restricts it to the matching endpoints. With ``services``, each
+    ``selector`` restricts it to the matching endpoints. With ``with_services``, each
     endpoint names its service; see `add_service`.
     """
-    lbs = None if lb is None else status.matching_names(lb, status.loadbalancers)
-    votes = VoteLookup(status, now, built_in)
+    lb_names = None if lb is None else status.matching_names(lb, status.loadbalancers)
+    vote_lookup = VoteLookup(status, now, built_in)
     selector = None if selector is None else normalize_selector(selector)
     chunk_size = endpoints_per_chunk(status)
     separator = b"["
     chunk: list[bytes] = []
     for view in status.loadbalancers.values():
-        if lbs is not None and view.name not in lbs:
+        if lb_names is not None and view.name not in lb_names:
             continue
         for endpoint in view.endpoints:
             if selector is None or endpoint.endpoint.matches_selector(selector):
-                message = endpoint_message(view.name, endpoint, votes)
+                message = endpoint_message(view.name, endpoint, vote_lookup)
                 if view.published is None:
                     message["unread"] = True
-                if services:
+                if with_services:
                     add_service(message, endpoint)
                 chunk.append(to_json(message))
             if len(chunk) >= chunk_size:
@@ -622,7 +622,7 @@ def endpoint_chunks(
     yield (separator if chunk or separator == b"[" else b"") + b",\n".join(chunk) + b"]\n"
 
 
-def list_chunks(items: Iterable[object], chunk_size: int = 200) -> Iterator[bytes]:
+def json_list_chunks(items: Iterable[object], chunk_size: int = 200) -> Iterator[bytes]:
     """Yield a JSON list of small objects in chunks of ``chunk_size`` items."""
     separator = b"["
     chunk: list[bytes] = []
@@ -637,7 +637,7 @@ def list_chunks(items: Iterable[object], chunk_size: int = 200) -> Iterator[byte
 # ------------------------------------------------------------------------------ the watch stream
 
 
-def watch_row(view: EndpointView, votes: VoteLookup) -> messages.WatchRow:
+def watch_row(view: EndpointView, vote_lookup: VoteLookup) -> messages.WatchRow:
     """Return an endpoint as a list of values in the order of `messages.WATCH_ROW`."""
     return [
         view.endpoint.label,
@@ -646,13 +646,13 @@ def watch_row(view: EndpointView, votes: VoteLookup) -> messages.WatchRow:
         view.counts_as,
         view.published,
         to_time(view.since_wall),
-        votes.vote_letters(view),
+        vote_lookup.vote_letters(view),
         override_message(view.override),
         view.endpoint.priority,
         view.flaps,
         view.reason,
         view.endpoint.site or None,
-        *votes.recent_results.levels(view.monitor_index).run,
+        *vote_lookup.recent_results.levels(view.monitor_index).run,
         time_or_none(view.settles_wall),
         view.omission,
     ]
@@ -682,7 +682,7 @@ def declared_by_message(view: LoadBalancerView) -> list[messages.DeclaredBy]:
     return [{"object": label, "source": source} for label, source in view.declared_by]
 
 
-def watch_lb_chunks(status: Status, votes: VoteLookup) -> Iterator[bytes]:
+def watch_lb_chunks(status: Status, vote_lookup: VoteLookup) -> Iterator[bytes]:
     """Yield all load balancers as JSON, ``{"name":{...,"rows":[...]},...}``, in chunks."""
     chunk_size = endpoints_per_chunk(status)
     chunk: list[bytes] = [b"{"]
@@ -691,7 +691,7 @@ def watch_lb_chunks(status: Status, votes: VoteLookup) -> Iterator[bytes]:
         header = to_json(watch_lb_fields(view))[:-1] + b',"rows":['
         chunk.append((b"," if lb_index else b"") + to_json(view.name) + b":" + header)
         for index, endpoint in enumerate(view.endpoints):
-            chunk.append((b"," if index else b"") + to_json(watch_row(endpoint, votes)))
+            chunk.append((b"," if index else b"") + to_json(watch_row(endpoint, vote_lookup)))
             row_count += 1
             if row_count >= chunk_size:
                 yield b"".join(chunk)

@@ -48,7 +48,7 @@ def _dns_state(status: Status) -> messages.DnsState:
 class _FailedAddresses(NamedTuple):
     """The failed addresses of one name that DNS still returns."""
 
-    since_wall: float
+    down_since_wall: float
     """When the first of these addresses failed."""
     name: str
     addresses: tuple[str, ...]
@@ -58,15 +58,15 @@ class _FailedAddresses(NamedTuple):
 
 
 def _failed_addresses_in_dns(status: Status) -> Iterator[_FailedAddresses]:
-    for view in status.loadbalancers.values():
-        if not view.down_since or view.unserved:
+    for lb in status.loadbalancers.values():
+        if not lb.down_since or lb.is_unserved:
             continue
-        zone = status.zones.get(view.zone or "")
-        addresses = [a for a in view.down_since if a in served_addresses(view, rtype_of(a), zone)]
+        zone = status.zones.get(lb.zone or "")
+        addresses = [a for a in lb.down_since if a in served_addresses(lb, rtype_of(a), zone)]
         if addresses:
-            since_wall = min(view.down_since[address] for address in addresses)
+            down_since_wall = min(lb.down_since[address] for address in addresses)
             yield _FailedAddresses(
-                since_wall, view.name, tuple(addresses), bool(zone and zone.is_observed)
+                down_since_wall, lb.name, tuple(addresses), bool(zone and zone.is_observed)
             )
 
 
@@ -83,18 +83,18 @@ def _to_message(failures: list[_FailedAddresses]) -> messages.DeadInDns:
     If the name servers were seen to return some of them, only those are reported. Otherwise the
     summary is based on what dnslb wrote.
     """
-    entries = sorted(entry for entry in failures if entry.is_observed) or sorted(failures)
+    entries = sorted(failure for failure in failures if failure.is_observed) or sorted(failures)
     return {
-        "addresses": len({address for entry in entries for address in entry.addresses}),
+        "addresses": len({address for failure in entries for address in failure.addresses}),
         "names": len(entries),
-        "since": to_time(entries[0].since_wall) if entries else None,
-        "observed": all(entry.is_observed for entry in entries),
+        "since": to_time(entries[0].down_since_wall) if entries else None,
+        "observed": all(failure.is_observed for failure in entries),
         "of": [
             {
-                "name": entry.name,
-                "addresses": list(entry.addresses),
-                "since": to_time(entry.since_wall),
+                "name": failure.name,
+                "addresses": list(failure.addresses),
+                "since": to_time(failure.down_since_wall),
             }
-            for entry in entries[:NAMES_MAX]
+            for failure in entries[:NAMES_MAX]
         ],
     }

@@ -58,7 +58,7 @@ REMOTE_LIMITS = replace(
 
 def make_remote_server(
     handlers: ControlHandlers,
-    permission: AccessPolicy,
+    access_policy: AccessPolicy,
     *,
     on_error: Callable[[Exception], None],
     on_refused: OnRefused = lambda kind, peer, sentence: None,
@@ -69,7 +69,7 @@ def make_remote_server(
     shared port passes connections to its ``serve_stream``; the caller must call ``shutdown``.
     """
     return HttpServer(
-        partial(handlers, permission=permission),
+        partial(handlers, access_policy=access_policy),
         limits=REMOTE_LIMITS,
         on_error=on_error,
         on_refused=on_refused,

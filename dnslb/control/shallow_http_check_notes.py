@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 from dnslb.advice.response_origin import (
     PassingCheck,
+    checks_not_reaching_app,
     summarize_origins,
-    unreached_applications,
 )
 from dnslb.model.balancers.auto_checks import is_options_check
 from dnslb.model.checks.monitor import HTTP_PROTOCOLS
@@ -21,23 +21,23 @@ def origin_notes(status: Status, view: LoadBalancerView) -> list[str]:
     Checks with the same cause, such as a cache, share one warning, which includes the fix. Only the
     agents' current reports are used.
     """
-    checks = [
+    shallow_checks = [
         check
         for agent in status.agents
         if agent.fresh and agent.report is not None and agent.report.origins
-        for check in unreached_applications(_passing_checks(status, view, agent.report))
+        for check in checks_not_reaching_app(_passing_checks(status, view, agent.report))
     ]
-    return [sentence for _, sentence in summarize_origins(checks)]
+    return [note for _, note in summarize_origins(shallow_checks)]
 
 
 def _passing_checks(
     status: Status, view: LoadBalancerView, report: Report
 ) -> Iterator[PassingCheck]:
     for endpoint in view.endpoints:
-        for index in (endpoint.monitor_index, *endpoint.others):
-            if index is None:
+        for monitor_index in (endpoint.monitor_index, *endpoint.other_indexes):
+            if monitor_index is None:
                 continue
-            monitor = status.monitors.monitors[index]
+            monitor = status.monitors.monitors[monitor_index]
             i = report.monitors.index_of.get(monitor)
             if i is not None and report.votes[i] == UP and monitor.protocol in HTTP_PROTOCOLS:
                 yield PassingCheck(endpoint.endpoint.address, monitor, report.origins.get(i))

@@ -57,7 +57,7 @@ class WatchState:
     log: tuple[LogEntry, ...]
     log_seq: int
     """The sequence number of the newest entry in ``log``."""
-    message: messages.Status
+    status_msg: messages.Status
     """The status, serialized for the API."""
     now: Now
     leader_changes: list[messages.Change] | None = None
@@ -84,7 +84,7 @@ class EndpointIndex:
         by_monitor: dict[int, list[EndpointKey]] = {}
         for view in status.loadbalancers.values():
             for i, endpoint in enumerate(view.endpoints):
-                for monitor in (endpoint.monitor_index, *endpoint.others):
+                for monitor in (endpoint.monitor_index, *endpoint.other_indexes):
                     if monitor is not None:
                         by_monitor.setdefault(monitor, []).append((view.name, i))
             yield
@@ -104,12 +104,12 @@ def snapshot_chunks(seq: int, state: WatchState) -> Iterator[bytes]:
             "seq": seq,
             "at": to_time(state.now.wall),
             "row": messages.WATCH_ROW,
-            "status": _status(state),
-            "agents": _agents(state),
+            "status": _status_without_agents(state),
+            "agents": _agent_messages(state),
             "members": serializers.member_messages(state.cluster),
-            "changes": _changes(state),
+            "changes": _change_messages(state),
             "orders": serializers.active_command_messages(state.status),
-            "events": _events(state, state.log_seq - INITIAL_EVENTS_MAX),
+            "events": _event_messages_after(state, state.log_seq - INITIAL_EVENTS_MAX),
         }
     )
     yield b"event: snapshot\nid: %d\ndata: " % seq + header[:-1] + b',"lbs":'
@@ -127,9 +127,9 @@ class Delta:
     old_status: Status
     new_status: Status
     now: Now
-    parts: dict[str, object]
+    top_fields: dict[str, object]
     """The small top-level fields of `messages.WatchDelta` that changed."""
-    views: tuple[LoadBalancerView, ...] = ()
+    changed_lbs: tuple[LoadBalancerView, ...] = ()
     """The load balancers whose view changed."""
     vote_changes: Mapping[str, frozenset[int]] = field(default_factory=dict)
     """Indexes of the endpoints on which an agent changed its vote, by load balancer name."""
@@ -137,41 +137,41 @@ class Delta:
     @property
     def is_empty(self) -> bool:
         """Whether the delta changes nothing for the client. Empty deltas serve as heartbeats."""
-        return not (self.parts or self.views or self.vote_changes)
+        return not (self.top_fields or self.changed_lbs or self.vote_changes)
 
     def chunks(self, seq: int) -> Iterator[bytes]:
         """Yield a ``delta`` event in chunks.
 
         An empty chunk marks a point where other tasks can run.
         """
-        header = serializers.to_json({"seq": seq, "at": to_time(self.now.wall), **self.parts})
+        header = serializers.to_json({"seq": seq, "at": to_time(self.now.wall), **self.top_fields})
         yield b"event: delta\nid: %d\ndata: " % seq + header[:-1]
-        votes = VoteLookup(self.new_status, self.now)
-        lbs: list[bytes] = []
-        yield from self._row_chunks(votes, lbs)
-        if lbs:
-            yield b',"lbs":{' + b",".join(lbs) + b"}"
+        vote_lookup = VoteLookup(self.new_status, self.now)
+        encoded_lbs: list[bytes] = []
+        yield from self._row_chunks(vote_lookup, encoded_lbs)
+        if encoded_lbs:
+            yield b',"lbs":{' + b",".join(encoded_lbs) + b"}"
         yield b"}\n\n"
 
-    def _row_chunks(self, votes: VoteLookup, lbs: list[bytes]) -> Iterator[bytes]:
+    def _row_chunks(self, lookup: VoteLookup, encoded_lbs: list[bytes]) -> Iterator[bytes]:
         """Yield, in chunks, the ``rows`` field of a delta event, which holds the endpoints that
         changed.
 
-        Load balancers that must be sent whole are appended to ``lbs`` instead.
+        Load balancers that must be sent whole are appended to ``encoded_lbs`` instead.
         """
         chunk_size = serializers.endpoints_per_chunk(self.new_status)
         chunk: list[bytes] = []
         separator, compared_count = b',"rows":{', 0
         for view in self._changed_views():
-            indexes = self._rows_of(view, votes, lbs)
-            for position, index in enumerate(indexes):
-                opening = b"," if position else separator + serializers.to_json(view.name) + b":{"
-                row = serializers.to_json(serializers.watch_row(view.endpoints[index], votes))
-                chunk.append(opening + b'"%d":' % index + row)
+            changed_indexes = self._diff_rows(view, lookup, encoded_lbs)
+            for position, row_index in enumerate(changed_indexes):
+                prefix = b"," if position else separator + serializers.to_json(view.name) + b":{"
+                row = serializers.to_json(serializers.watch_row(view.endpoints[row_index], lookup))
+                chunk.append(prefix + b'"%d":' % row_index + row)
                 if len(chunk) >= chunk_size:
                     yield b"".join(chunk)
                     chunk, compared_count = [], 0
-            if indexes:
+            if changed_indexes:
                 chunk.append(b"}")
                 separator = b","
             compared_count += view.total
@@ -181,11 +181,11 @@ class Delta:
         yield b"".join(chunk) + (b"}" if separator == b"," else b"")
 
     def _changed_views(self) -> Iterator[LoadBalancerView]:
-        yield from self.views
-        vote_only_names = self.vote_changes.keys() - {view.name for view in self.views}
+        yield from self.changed_lbs
+        vote_only_names = self.vote_changes.keys() - {view.name for view in self.changed_lbs}
         yield from (self.new_status.loadbalancers[name] for name in sorted(vote_only_names))
 
-    def _rows_of(self, view: LoadBalancerView, votes: VoteLookup, lbs: list[bytes]) -> list[int]:
+    def _diff_rows(self, view: LoadBalancerView, votes: VoteLookup, lbs: list[bytes]) -> list[int]:
         """Return the indexes of the load balancer's endpoints whose rows changed since the previous
         state.
 
@@ -221,50 +221,50 @@ def delta_between(
     compared as bytes, because agents can change their votes without changing the health state.
     ``ages`` selects whether to compare the members' last-contact times, which change constantly.
     """
-    parts = _changed_parts(old, new, ages=ages)
+    changed_fields = _changed_fields(old, new, compare_ages=ages)
     if old.status is new.status:
-        return Delta(old.status, new.status, new.now, parts)
-    monitors = _changed_votes(old.status, new.status)
-    if monitors is None or (monitors and not endpoint_index.is_current(new.status)):
+        return Delta(old.status, new.status, new.now, changed_fields)
+    changed_monitors = _monitors_with_changed_votes(old.status, new.status)
+    if changed_monitors is None or (changed_monitors and not endpoint_index.is_current(new.status)):
         return None
     old_views, new_views = old.status.loadbalancers, new.status.loadbalancers
     if removed_names := [name for name in old_views if name not in new_views]:
-        parts["gone"] = removed_names
+        changed_fields["gone"] = removed_names
     # The controller reuses a view until it changes, so comparing identities is enough.
-    views = tuple(view for name, view in new_views.items() if old_views.get(name) is not view)
+    changed_lbs = tuple(view for name, view in new_views.items() if old_views.get(name) is not view)
     vote_changes: dict[str, set[int]] = {}
-    for monitor in monitors:
+    for monitor in changed_monitors:
         for name, index in endpoint_index.endpoints_of(monitor):
             if name in new_views:
                 vote_changes.setdefault(name, set()).add(index)
     frozen_changes = {name: frozenset(indexes) for name, indexes in vote_changes.items()}
-    return Delta(old.status, new.status, new.now, parts, views, frozen_changes)
+    return Delta(old.status, new.status, new.now, changed_fields, changed_lbs, frozen_changes)
 
 
-def _changed_parts(old: WatchState, new: WatchState, *, ages: bool) -> dict[str, object]:
+def _changed_fields(old: WatchState, new: WatchState, *, compare_ages: bool) -> dict[str, object]:
     """Return the fields of a delta event that do not describe load balancers."""
-    parts: dict[str, object] = {}
-    if old.message is not new.message and _stable_fields(old.message) != _stable_fields(
-        new.message
+    changed_fields: dict[str, object] = {}
+    if old.status_msg is not new.status_msg and _stable_fields(old.status_msg) != _stable_fields(
+        new.status_msg
     ):
-        parts["status"] = _status(new)
+        changed_fields["status"] = _status_without_agents(new)
     if old.status.agents is not new.status.agents and old.status.agents != new.status.agents:
-        parts["agents"] = _agents(new)
-    if _members(old, ages=ages) != _members(new, ages=ages):
-        parts["members"] = serializers.member_messages(new.cluster)
+        changed_fields["agents"] = _agent_messages(new)
+    if _comparable_members(old, ages=compare_ages) != _comparable_members(new, ages=compare_ages):
+        changed_fields["members"] = serializers.member_messages(new.cluster)
     changes_differ = old.leader_changes is not new.leader_changes
     if old.leader_changes is None and new.leader_changes is None:
         changes_differ = old.status.changes != new.status.changes
     if changes_differ or old.older_changes is not new.older_changes:
-        parts["changes"] = _changes(new)
+        changed_fields["changes"] = _change_messages(new)
     if old.status.operator != new.status.operator:
-        parts["orders"] = serializers.active_command_messages(new.status)
-    if events := _events(new, old.log_seq):
-        parts["events"] = events
-    return parts
+        changed_fields["orders"] = serializers.active_command_messages(new.status)
+    if events := _event_messages_after(new, old.log_seq):
+        changed_fields["events"] = events
+    return changed_fields
 
 
-def _members(state: WatchState, *, ages: bool) -> tuple[MemberView, ...]:
+def _comparable_members(state: WatchState, *, ages: bool) -> tuple[MemberView, ...]:
     members = state.cluster.members
     return members if ages else tuple(replace(member, last_contact_s=None) for member in members)
 
@@ -274,15 +274,15 @@ def _changed_rows(old: Sequence[EndpointView], new: Sequence[EndpointView]) -> l
     if len(old) != len(new):
         return None
     indexes = []
-    for index, (before, after) in enumerate(zip(old, new, strict=True)):
-        if before is not after and before != after:
-            if before.endpoint is not after.endpoint and before.endpoint != after.endpoint:
+    for index, (old_row, new_row) in enumerate(zip(old, new, strict=True)):
+        if old_row is not new_row and old_row != new_row:
+            if old_row.endpoint is not new_row.endpoint and old_row.endpoint != new_row.endpoint:
                 return None
             indexes.append(index)
     return indexes
 
 
-def _changed_votes(old: Status, new: Status) -> list[int] | None:
+def _monitors_with_changed_votes(old: Status, new: Status) -> list[int] | None:
     """Return the monitors on which an agent changed its vote, or None if the votes are not
     comparable.
     """
@@ -309,30 +309,30 @@ def _are_comparable(old_agent: AgentView, now: AgentView) -> bool:
     return old_agent.report.monitors is now.report.monitors
 
 
-def _status(state: WatchState) -> dict[str, object]:
-    return {key: value for key, value in state.message.items() if key != "agents"}
+def _status_without_agents(state: WatchState) -> dict[str, object]:
+    return {key: value for key, value in state.status_msg.items() if key != "agents"}
 
 
 def _stable_fields(message: messages.Status) -> dict[str, object]:
     return {key: value for key, value in message.items() if key not in _VOLATILE_FIELDS}
 
 
-def _changes(state: WatchState) -> list[messages.Change]:
+def _change_messages(state: WatchState) -> list[messages.Change]:
     if state.leader_changes is not None:
         return state.leader_changes
     local_changes = (serializers.change_message(change) for change in state.status.changes)
     return [*append_older_changes(local_changes, state.older_changes)]
 
 
-def _agents(state: WatchState) -> list[messages.Agent]:
+def _agent_messages(state: WatchState) -> list[messages.Agent]:
     return [serializers.agent_message(agent, state.now) for agent in state.status.agents]
 
 
-def _events(state: WatchState, after_seq: int) -> list[dict[str, object]]:
+def _event_messages_after(state: WatchState, after_seq: int) -> list[dict[str, object]]:
     """Return the retained log entries whose sequence number is greater than ``after_seq``."""
     first_seq = state.log_seq - len(state.log) + 1
-    start = max(after_seq + 1 - first_seq, 0)
-    entries = enumerate(state.log[start:], first_seq + start)
+    start_index = max(after_seq + 1 - first_seq, 0)
+    entries = enumerate(state.log[start_index:], first_seq + start_index)
     return [serializers.event_message(seq, entry) for seq, entry in entries]
 
 
@@ -349,8 +349,8 @@ queried.
 
 _CHANGE_FIELDS = frozenset(
     name
-    for name, hint in get_type_hints(messages.Change, include_extras=True).items()
-    if get_origin(hint) is not NotRequired
+    for name, type_hint in get_type_hints(messages.Change, include_extras=True).items()
+    if get_origin(type_hint) is not NotRequired
 )
 """The fields that every release includes in a DNS change."""
 
@@ -367,7 +367,7 @@ class LeaderCache:
         self._forward = forward
         self._cluster = cluster
         self._clock = clock
-        self._queried_at = self._changes_at = self._served_dns_at = float("-inf")
+        self._queried_at = self._changes_fetched_at = self._dns_fetched_at = float("-inf")
         self._changes: list[messages.Change] | None = None
         self._leader_changes_json = b"[]"
         self._last_leader: tuple[str, str] | None = None
@@ -382,12 +382,12 @@ class LeaderCache:
         They remain available after the leader stops or this instance takes over.
         """
         try:
-            value: Any = decode(self._leader_changes_json)
+            payload: Any = decode(self._leader_changes_json)
         except Malformed:
             # Ignore a malformed response here. It was passed on unmodified to the client that
             # requested it.
             return []
-        rows = value if isinstance(value, list) else []
+        rows = payload if isinstance(payload, list) else []
         changes = [r for r in rows if isinstance(r, dict) and r.keys() >= _CHANGE_FIELDS]
         return [*append_older_changes(cast(ChangeList, changes), self._earlier_leader_changes)]
 
@@ -413,20 +413,20 @@ class LeaderCache:
         The same list object is returned for as long as its content is unchanged.
         """
         now = self._clock.now().mono
-        view = self._cluster.view()
-        if self._forward is None or view.role == "leader":
+        cluster_view = self._cluster.view()
+        if self._forward is None or cluster_view.role == "leader":
             self._changes = self.served_dns = None
-        elif view.leader is not None and now >= self._queried_at + POLL_INTERVAL_S:
+        elif cluster_view.leader is not None and now >= self._queried_at + POLL_INTERVAL_S:
             self._queried_at = now
             with trio.move_on_after(POLL_TIMEOUT_S):
                 reply = await self._fetch_changes(self._forward)
                 self._changes = self._changes if reply == self._changes else reply
                 served_dns = None if reply is None else await self._fetch_served_dns(self._forward)
                 self.served_dns = self.served_dns if served_dns == self.served_dns else served_dns
-                self._served_dns_at = now
-        if now > self._served_dns_at + CACHE_FRESH_S:
+                self._dns_fetched_at = now
+        if now > self._dns_fetched_at + CACHE_FRESH_S:
             self.served_dns = None
-        if self._changes and now > self._changes_at + CACHE_FRESH_S:
+        if self._changes and now > self._changes_fetched_at + CACHE_FRESH_S:
             applied_changes = [change for change in self._changes if change.get("applied_at")]
             self._changes = self._changes if applied_changes == self._changes else applied_changes
         return self._changes
@@ -434,10 +434,10 @@ class LeaderCache:
     async def _fetch_served_dns(self, forward: ForwardToLeader) -> messages.Answers | None:
         try:
             reply = await forward(f"{PREFIX}/answers", {})
-            value: Any = None if reply is None else decode(reply)
+            payload: Any = None if reply is None else decode(reply)
         except (CommandRefused, Malformed):
             return None  # A leader that runs an older release does not serve this path.
-        return cast(messages.Answers, value) if isinstance(value, dict) else None
+        return cast(messages.Answers, payload) if isinstance(payload, dict) else None
 
     async def _fetch_changes(self, forward: ForwardToLeader) -> list[messages.Change] | None:
         # The full list may be too large to forward. If so, request only unfinished and recent
@@ -445,15 +445,15 @@ class LeaderCache:
         for parameters in ({"all": "1"}, {}):
             try:
                 reply = await self.read(forward, f"{PREFIX}/changes", parameters)
-                value: Any = None if reply is None else decode(reply)
+                payload: Any = None if reply is None else decode(reply)
             except (NoLeader, NotLeader, Malformed):
                 # Keep the cached list. A client that requests /changes directly gets the error.
                 break
             except CommandRefused:
                 continue
-            if value is None or isinstance(value, list):
-                self._changes_at = self._clock.now().mono
-                return value
+            if payload is None or isinstance(payload, list):
+                self._changes_fetched_at = self._clock.now().mono
+                return payload
             break
         return self._changes
 
@@ -464,18 +464,18 @@ def with_leader_data(
     served_dns: messages.Answers | None,
 ) -> messages.Status:
     """Return the status with the change counts and DNS state replaced by the leader's."""
-    states = [change["state"] for change in changes]
-    result: messages.Status = {
+    change_states = [change["state"] for change in changes]
+    new_status: messages.Status = {
         **message,
-        "pending_changes": states.count("pending") + states.count("applying"),
-        "held_changes": states.count("held"),
+        "pending_changes": change_states.count("pending") + change_states.count("applying"),
+        "held_changes": change_states.count("held"),
     }
     if served_dns is not None:
-        result["dns"], result["dead_in_dns"] = served_dns["dns"], served_dns["dead_in_dns"]
-        result["asked_zones"] = served_dns.get("asked_zones", 0)
+        new_status["dns"], new_status["dead_in_dns"] = served_dns["dns"], served_dns["dead_in_dns"]
+        new_status["asked_zones"] = served_dns.get("asked_zones", 0)
         if "impact" in served_dns:
-            result["impact"] = served_dns["impact"]
-    return result
+            new_status["impact"] = served_dns["impact"]
+    return new_status
 
 
 HEARTBEAT_S = 1.0
@@ -496,70 +496,70 @@ class WatchStreams:
         self,
         operations: Operations,
         cluster: Cluster,
-        info: InstanceInfo,
+        instance_info: InstanceInfo,
         clock: Clock,
         leader_cache: LeaderCache,
     ) -> None:
         self._operations = operations
         self._cluster = cluster
-        self._instance_info = info
+        self._instance_info = instance_info
         self._clock = clock
         self._leader_cache = leader_cache
         self._endpoint_index = EndpointIndex()
         self._latest_state: WatchState | None = None
         # The number of open streams.
-        self.count = 0
+        self.stream_count = 0
         # DNS changes made before this instance became the leader.
         self.older_changes: ChangeList = ()
 
-    async def stream(self, closing: trio.Event) -> AsyncGenerator[bytes, None]:
-        """Yield events until ``closing`` is set.
+    async def stream(self, close_event: trio.Event) -> AsyncGenerator[bytes, None]:
+        """Yield events until ``close_event`` is set.
 
         The server closes the generator if the client disconnects.
         """
-        self.count += 1
+        self.stream_count += 1
         try:
             seq = 1
-            sent = await self._capture_state()
-            for chunk in snapshot_chunks(seq, sent):
+            prev = await self._capture_state()
+            for chunk in snapshot_chunks(seq, prev):
                 yield chunk
-            await self._rebuild_index(sent)
-            sent_at, taken_at = sent.now.mono, self._clock.now().mono
+            await self._rebuild_index(prev)
+            sent_at, consumed_at = prev.now.mono, self._clock.now().mono
             ages_sent_at = sent_at
-            while not closing.is_set():
-                await self._wait_for_update(sent, sent_at + HEARTBEAT_S)
+            while not close_event.is_set():
+                await self._wait_for_update(prev, sent_at + HEARTBEAT_S)
                 state = await self._capture_state()
-                is_late = taken_at - sent_at > CLIENT_LAG_S_MAX
+                is_late = consumed_at - sent_at > CLIENT_LAG_S_MAX
                 ages = state.now.mono >= ages_sent_at + HEARTBEAT_S
                 delta = (
-                    None if is_late else delta_between(sent, state, self._endpoint_index, ages=ages)
+                    None if is_late else delta_between(prev, state, self._endpoint_index, ages=ages)
                 )
-                sent = state
+                prev = state
                 if delta and delta.is_empty and state.now.mono < sent_at + HEARTBEAT_S:
                     continue
                 seq += 1
                 sent_at = state.now.mono
                 ages_sent_at = sent_at if ages else ages_sent_at
-                parts = delta.chunks(seq) if delta else snapshot_chunks(seq, state)
-                for chunk in parts:
+                chunks = delta.chunks(seq) if delta else snapshot_chunks(seq, state)
+                for chunk in chunks:
                     if chunk:
                         yield chunk
                     else:
                         await trio.lowlevel.checkpoint()
                 if not delta:
                     await self._rebuild_index(state)
-                taken_at = self._clock.now().mono
+                consumed_at = self._clock.now().mono
         finally:
-            self.count -= 1
+            self.stream_count -= 1
 
     async def _rebuild_index(self, state: WatchState) -> None:
         for _ in self._endpoint_index.rebuild(state.status):
             await trio.lowlevel.checkpoint()
 
-    async def _wait_for_update(self, sent_state: WatchState, until_mono: float) -> None:
-        """Wait for a new status or until ``until_mono``, but for at least `SEND_INTERVAL_S`."""
+    async def _wait_for_update(self, sent_state: WatchState, deadline_mono: float) -> None:
+        """Wait for a new status or until ``deadline_mono``, but for at least `SEND_INTERVAL_S`."""
         await trio.sleep(SEND_INTERVAL_S)
-        with trio.move_on_at(until_mono):
+        with trio.move_on_at(deadline_mono):
             await self._operations.status.wait_changed(sent_state.revision)
 
     async def _capture_state(self) -> WatchState:
@@ -575,7 +575,7 @@ class WatchStreams:
             and last_state.served_dns is served_dns
             and _same_cluster_status(last_state.cluster, cluster)
         ):
-            message = last_state.message
+            message = last_state.status_msg
         else:
             message = status_message(self._instance_info, status.value, cluster, now)
             if leader_changes is not None:
@@ -586,7 +586,7 @@ class WatchStreams:
             cluster=cluster,
             log=log.value,
             log_seq=log.revision,
-            message=message,
+            status_msg=message,
             now=now,
             leader_changes=leader_changes,
             served_dns=served_dns,

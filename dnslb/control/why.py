@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dnslb.api import messages
 from dnslb.api.codec import Malformed, from_time, to_second_of_day, to_time
-from dnslb.control.failing_http_check_notes import request_notes
+from dnslb.control.failing_http_check_notes import failing_check_notes
 from dnslb.control.serializers import (
     BuiltInAgent,
     VoteLookup,
@@ -36,10 +36,10 @@ _CLOCK_SKEW_S_MAX = 10.0
 
 
 def why_message(
-    status: Status, view: LoadBalancerView, now: Now, built_in: BuiltInAgent | None = None
+    status: Status, view: LoadBalancerView, now: Now, built_in_agent: BuiltInAgent | None = None
 ) -> messages.Why:
     """Explain the current state of a load balancer, including every agent's vote."""
-    votes = VoteLookup(status, now, built_in)
+    vote_lookup = VoteLookup(status, now, built_in_agent)
     own = [change for change in status.changes if change.key.name == view.name]
     zone = status.zones.get(view.zone or "")
     served_values = _served_values(view, zone)
@@ -48,16 +48,16 @@ def why_message(
         "published": None if view.published is None else list(view.published),
         "desired": list(view.desired),
         "rule": view.rule,
-        "endpoints": [endpoint_message(view.name, e, votes) for e in view.endpoints],
+        "endpoints": [endpoint_message(view.name, e, vote_lookup) for e in view.endpoints],
         "term": None if status.lease is None else status.lease.term,
-        "plan_id": _newest_plan(own),
+        "plan_id": _newest_plan_id(own),
         "sentence": view.sentence,
         "at": to_time(now.wall),
         "zone": view.zone,
         "state": view.state,
         "frozen": view.frozen,
         "gate": status.gate,
-        "pauses": [pause_message(pause) for pause in status.pauses_on(view.zone, view.name)],
+        "pauses": [pause_message(pause) for pause in status.pauses_covering(view.zone, view.name)],
         "changes": [change_message(c) for c in own if is_listed_by_default(c, now)][:CHANGES_MAX],
         "history": [decision_message(decision) for decision in view.history],
         "provider": "" if zone is None else zone.provider,
@@ -67,9 +67,9 @@ def why_message(
         message["declared_by"] = declared_by_message(view)
     if view.published is not None and served_values != sorted(view.published):
         message["answered"] = served_values
-    if zone is not None and (blockers := _blockers(view, zone)):
+    if zone is not None and (blockers := _describe_blockers(view, zone)):
         message["blockers"] = blockers
-    if notes := [*origin_notes(status, view), *request_notes(status, view)]:
+    if notes := [*origin_notes(status, view), *failing_check_notes(status, view)]:
         message["notes"] = notes
     if message["provider"] and status.matching_names(view.name, status.loadbalancers)[1:]:
         message["alone"] = qualify_name(view.name, message["provider"])
@@ -80,17 +80,17 @@ def _served_values(view: LoadBalancerView, zone: ZoneView | None) -> list[str]:
     return sorted({a for rtype in MANAGED_RTYPES for a in served_addresses(view, rtype, zone)})
 
 
-def _blockers(view: LoadBalancerView, zone: ZoneView) -> list[str]:
+def _describe_blockers(view: LoadBalancerView, zone: ZoneView) -> list[str]:
     """Return each reason why the name cannot fail over, with its fix.
 
     While the whole zone fails, its error comes first. The other reasons date from the last
     successful read, and may be gone by now.
     """
-    keys = (RRsetKey(view.name, rtype) for rtype in MANAGED_RTYPES)
-    blockers = dict.fromkeys(filter(None, map(zone.blockers.get, keys)))
+    rrset_keys = (RRsetKey(view.name, rtype) for rtype in MANAGED_RTYPES)
+    blockers = dict.fromkeys(filter(None, map(zone.blockers.get, rrset_keys)))
     if not zone.error or zone.refused:
         return [str(blocker) for blocker in blockers]
-    return [zone.error, *(f"earlier, {item}" for item in blockers if item.cause not in zone.error)]
+    return [zone.error, *(f"earlier, {b}" for b in blockers if b.cause not in zone.error)]
 
 
 def why_message_at(
@@ -98,14 +98,14 @@ def why_message_at(
     view: LoadBalancerView,
     at_wall: float,
     now: Now,
-    built_in: BuiltInAgent | None = None,
+    built_in_agent: BuiltInAgent | None = None,
 ) -> messages.Why:
     """Explain a load balancer's state at ``at_wall`` from the decisions that are still in memory.
 
     Raises `HistoryUnavailable` if none of them is old enough.
     """
     if at_wall >= now.wall:
-        return why_message(status, view, now, built_in)
+        return why_message(status, view, now, built_in_agent)
     past_decisions = [decision for decision in view.history if decision.at_wall <= at_wall]
     if not past_decisions:
         coverage = "no decisions have been recorded for it yet"
@@ -129,7 +129,7 @@ def why_message_at(
         "rule": decision.rule,
         "endpoints": [],
         "term": None,
-        "plan_id": _newest_plan(past_changes),
+        "plan_id": _newest_plan_id(past_changes),
         "sentence": decision.sentence,
         "at": to_time(at_wall),
         "state": "unknown",
@@ -148,13 +148,13 @@ def parse_past_time(text: str, now: Now) -> float:
     Accepts RFC 3339, a UTC time of day such as ``03:12`` (its most recent occurrence), or an age
     such as ``15m``. Raises `Malformed` for anything else, and for a time in the future.
     """
-    at_wall = _read_time(text, now)
+    at_wall = _parse_time(text, now)
     if at_wall > now.wall + _CLOCK_SKEW_S_MAX:
         raise Malformed(f"{text[:40]} is in the future; the current time is {to_time(now.wall)}")
     return at_wall
 
 
-def _read_time(text: str, now: Now) -> float:
+def _parse_time(text: str, now: Now) -> float:
     try:
         if text[-1:] in _UNIT_SECONDS and text[:-1].isascii() and text[:-1].isdecimal():
             return now.wall - int(text[:-1][:9]) * _UNIT_SECONDS[text[-1]]
@@ -172,12 +172,12 @@ def _write_time(change: ChangeView) -> float | None:
     return change.applied_wall or change.published_wall
 
 
-def _newest_plan(changes: list[ChangeView]) -> str | None:
+def _newest_plan_id(changes: list[ChangeView]) -> str | None:
     """Return the id of the newest plan that this instance made.
 
     Return None if there is no plan, or if the newest change was made by another instance.
     """
-    planned = [view for view in changes if view.plan_id is not None or view.is_from_other_instance]
+    planned = [c for c in changes if c.plan_id is not None or c.is_from_other_instance]
     return max(planned, key=lambda change: change.created_wall).plan_id if planned else None
 
 
@@ -190,6 +190,6 @@ def _addresses_published_at(
     addresses = list(view.published)
     new_changes = [change for change in changes if (_write_time(change) or 0.0) > at_wall]
     for change in sorted(new_changes, key=lambda change: _write_time(change) or 0.0, reverse=True):
-        other_type = [a for a in addresses if rtype_of(a) != change.key.rtype]
-        addresses = sorted([*other_type, *change.before])
+        other_type_addresses = [a for a in addresses if rtype_of(a) != change.key.rtype]
+        addresses = sorted([*other_type_addresses, *change.before])
     return addresses

@@ -61,7 +61,7 @@ from dnslb.net.clock import Clock, mono_s
 from dnslb.ports import Elector, StateStore, Verifier
 
 
-class Dispatcher:
+class ZoneDispatcher:
     """Routes each request about a zone to the provider that hosts the zone.
 
     Each provider has its own zone workers, zone finder and verifier, so that an outage of one
@@ -80,7 +80,7 @@ class Dispatcher:
         self._verifier_by_zone: dict[str, Verifier] = {}
         self._nursery: trio.Nursery | None = None
 
-    def add(self, provider: str, context: WorkerContext) -> None:
+    def add_provider(self, provider: str, context: WorkerContext) -> None:
         """Register a provider before its first request.
 
         It may replace one that a reload removed.
@@ -100,7 +100,7 @@ class Dispatcher:
             task_status.started()
             await trio.sleep_forever()
 
-    def worker(self, zone: str) -> ZoneWorker:
+    def get_or_start_worker(self, zone: str) -> ZoneWorker:
         provider = self.settings.provider_of(zone).name
         worker = self._workers.get((provider, zone))
         if worker is None:
@@ -162,7 +162,7 @@ class Mailbox:
     limited, and every other event is the response to a request, so a full queue is a bug and raises
     `MailboxFull`.
 
-    ``observe`` is called with every event that is queued.
+    ``on_event`` is called with every event that is queued.
     """
 
     def __init__(
@@ -170,16 +170,16 @@ class Mailbox:
         *,
         reporters_max: int = REPORTERS_MAX,
         events_max: int = EVENTS_MAX,
-        observe: Callable[[Event], None] = lambda event: None,
+        on_event: Callable[[Event], None] = lambda event: None,
     ) -> None:
         self._reporters_max = reporters_max
         self._events_max = events_max
-        self._observe = observe
+        self._on_event = on_event
         self._queue: dict[str | int, Event] = {}
         self._event_ids = count()
         self._queued_report_count = 0
         self._not_empty = trio.Event()
-        self._is_handled = True
+        self._is_last_event_handled = True
         self._idle_event = trio.Event()
         self._urgent_event_arrived = trio.Event()
         self._batchable_types: UnionType = ZoneResult
@@ -194,7 +194,7 @@ class Mailbox:
 
     def put_nowait(self, event: Event) -> None:
         """Queue an event. Raises `MailboxFull`."""
-        self._observe(event)
+        self._on_event(event)
         if isinstance(event, ReportArrived):
             self._put_report(event)
         elif len(self._queue) - self._queued_report_count >= self._events_max:
@@ -232,7 +232,7 @@ class Mailbox:
             event = self._queue.pop(key)
             if isinstance(key, str):
                 self._queued_report_count -= 1
-            self._is_handled = False
+            self._is_last_event_handled = False
             return event
         return None
 
@@ -264,7 +264,7 @@ class Mailbox:
 
         Calling it also signals that the controller has handled every event it took before.
         """
-        self._is_handled = True
+        self._is_last_event_handled = True
         if not self._queue:
             self._idle_event.set()
         await trio.lowlevel.checkpoint()
@@ -273,13 +273,13 @@ class Mailbox:
             await self._not_empty.wait()
 
     @property
-    def is_quiet(self) -> bool:
+    def is_idle(self) -> bool:
         """Whether the queue is empty and the last event has been handled."""
-        return self._is_handled and not self._queue
+        return self._is_last_event_handled and not self._queue
 
-    async def wait_quiet(self) -> None:
+    async def wait_idle(self) -> None:
         await trio.lowlevel.checkpoint()
-        while not self.is_quiet:
+        while not self.is_idle:
             self._idle_event = trio.Event()
             await self._idle_event.wait()
 
@@ -371,12 +371,12 @@ class ControllerProtocol(Protocol):
 class Reconciler:
     """The main loop: passes queued events to the controller and executes the resulting actions.
 
-    - ``publish``: receives each new status.
+    - ``publish_status``: receives each new status.
     - ``deliver_reply``: receives the reply to each operator command.
     - ``use_endpoints``: receives the settings whose checks must run, and the discovered endpoints.
     - ``use_names``: receives the choice of which provider's names have no ``@provider`` suffix.
-    - ``monitor_list``: writes the stored monitor list. It is None if the settings disable that
-      list; the controller then never asks to write it.
+    - ``monitor_list_worker``: writes the stored monitor list. It is None if the settings disable
+      that list; the controller then never asks to write it.
     """
 
     def __init__(
@@ -385,28 +385,28 @@ class Reconciler:
         mailbox: Mailbox,
         *,
         clock: Clock,
-        zones: Dispatcher,
-        commits: CommitQueue,
+        dispatcher: ZoneDispatcher,
+        commit_queue: CommitQueue,
         elector: Elector,
         log: EventLog,
-        publish: Callable[[Status], None],
+        publish_status: Callable[[Status], None],
         deliver_reply: Callable[[RespondToCommand], None],
         use_endpoints: Callable[[Settings, DiscoveredTargets], None],
         use_names: Callable[[Naming], None] = lambda naming: None,
-        monitor_list: MonitorListWorker | None = None,
+        monitor_list_worker: MonitorListWorker | None = None,
     ) -> None:
         self._controller = controller
         self._mailbox = mailbox
         self._clock = clock
-        self._zones = zones
-        self._commits = commits
+        self._dispatcher = dispatcher
+        self._commit_queue = commit_queue
         self._elector = elector
         self._log = log
-        self._publish_status = publish
+        self._publish_status = publish_status
         self._deliver_reply = deliver_reply
         self._use_endpoints = use_endpoints
         self._use_names = use_names
-        self._monitor_list = monitor_list
+        self._monitor_list_worker = monitor_list_worker
         self._nursery: trio.Nursery | None = None
         self._batch_until_mono = float("-inf")
         self._is_leader = False
@@ -415,13 +415,13 @@ class Reconciler:
         """Run the controller loop and its helper tasks until cancelled."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
-            nursery.start_soon(self._commits.run)
-            await nursery.start(self._zones.run)
-            if self._monitor_list is not None:
-                nursery.start_soon(self._monitor_list.run)
-            await self._loop()
+            nursery.start_soon(self._commit_queue.run)
+            await nursery.start(self._dispatcher.run)
+            if self._monitor_list_worker is not None:
+                nursery.start_soon(self._monitor_list_worker.run)
+            await self._process_events()
 
-    async def _loop(self) -> None:
+    async def _process_events(self) -> None:
         while True:
             due_mono = self._controller.deadline()
             deadline = float("inf") if due_mono is None else due_mono
@@ -433,24 +433,24 @@ class Reconciler:
                     await self._mailbox.wait_urgent(
                         ZoneResult if self._is_leader else ZoneResult | _NonUrgentEvent
                     )
-            actions = await self._handle(self._mailbox.get_batch_nowait() or DeadlineReached())
+            actions = await self._run_pass(self._mailbox.get_batch_nowait() or DeadlineReached())
             if any(isinstance(action, Commit | ApplyPlan) for action in actions):
                 for _ in range(_YIELDS_AFTER_START):
                     await trio.lowlevel.checkpoint()
 
-    async def _handle(self, event: Event) -> list[Action]:
+    async def _run_pass(self, event: Event) -> list[Action]:
         start_time = self._clock.now()
         if isinstance(event, SettingsChanged):
-            self._zones.settings = event.settings
+            self._dispatcher.settings = event.settings
         elif isinstance(event, LeaseChanged):
             self._is_leader = event.lease is not None
-        actions = await self._decide(event, start_time)
+        actions = await self._run_controller(event, start_time)
         self.execute_actions(actions)
         ended_mono = self._clock.now().mono
         self._batch_until_mono = ended_mono + self._batching_delay_s(ended_mono - start_time.mono)
         return actions
 
-    async def _decide(self, event: Event, now: Now) -> list[Action]:
+    async def _run_controller(self, event: Event, now: Now) -> list[Action]:
         steps = self._controller.handle_event(event, now)
         yield_at_mono = mono_s() + TIME_SLICE_S
         while True:
@@ -481,29 +481,29 @@ class Reconciler:
             case Log(entry):
                 self._log.append(entry)
             case ApplyPlan(plan):
-                self._zones.worker(plan.zone).apply_nowait(plan)
+                self._dispatcher.get_or_start_worker(plan.zone).apply_nowait(plan)
             case CancelWrite(zone):
-                self._zones.cancel_plan_nowait(zone)
+                self._dispatcher.cancel_plan_nowait(zone)
             case ExpediteZone(zone):
-                self._zones.worker(zone).expedite_nowait()
+                self._dispatcher.get_or_start_worker(zone).expedite_nowait()
             case ClaimMarker(zone, token, names):
-                self._zones.worker(zone).take_fence_nowait(token, names)
+                self._dispatcher.get_or_start_worker(zone).take_fence_nowait(token, names)
             case ReadZone(zone) | ReadMarker(zone):
-                self._zones.worker(zone).read_nowait(action)
+                self._dispatcher.get_or_start_worker(zone).read_nowait(action)
             case FindZones(names):
-                self._zones.find_zones_nowait(names)
-            case VerifyPropagation(zone, expected):
-                self._zones.expect_nowait(zone, expected)
+                self._dispatcher.find_zones_nowait(names)
+            case VerifyPropagation(zone, expected_rrsets):
+                self._dispatcher.expect_nowait(zone, expected_rrsets)
             case PublishMonitorList():
-                assert self._monitor_list is not None
-                self._monitor_list.publish_nowait(action)
+                assert self._monitor_list_worker is not None
+                self._monitor_list_worker.publish_nowait(action)
             case UseEndpoints(settings, targets):
                 self._use_endpoints(settings, targets)
             case UseNames(settings):
-                self._zones.settings = settings
+                self._dispatcher.settings = settings
                 self._use_names(settings.naming)
             case Commit():
-                self._commits.propose_nowait(action)
+                self._commit_queue.propose_nowait(action)
             case RespondToCommand():
                 self._deliver_reply(action)
             case GiveUpLease(reason):

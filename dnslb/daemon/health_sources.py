@@ -15,7 +15,7 @@ from dnslb.control.metrics.families import CheckCounters, Counters
 from dnslb.daemon import factory
 from dnslb.daemon.alerting.endpoint_cert_alerts import ExpiringCertificates
 from dnslb.daemon.alerting.shallow_http_check_alerts import ResponseOriginAlerts
-from dnslb.daemon.alerting.shallow_service_check_alerts import ServiceCheckNotices
+from dnslb.daemon.alerting.shallow_service_check_alerts import ServiceCheckAlerts
 from dnslb.decide.selection.overrides import find_override
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
@@ -24,7 +24,7 @@ from dnslb.model.state.decision_settings import Settings
 from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.clock import Clock
 from dnslb.net.watchable import Watchable
-from dnslb.ports import Alerts, DeliverReport, MonitorListStore, Source
+from dnslb.ports import Alerts, DeliverReport, MonitorListStore, ReportSource
 
 CHECKS_LATE = Kind.CHECKS_LATE
 CHECK_S_MAX = 5.0
@@ -49,40 +49,40 @@ class HealthSources:
         share_report: Callable[[Report], None],
         alerts: Alerts,
         counters: Counters,
-        extra_sources: Sequence[Source] = (),
+        extra_sources: Sequence[ReportSource] = (),
     ) -> None:
         self._config = config
         self._clock = clock
         self._settings = settings
-        self._deliver = deliver
+        self._deliver_report = deliver
         self._share_report = share_report
         self._failure_detector = NewFailureDetector()
-        self._certificates = ExpiringCertificates(alerts)
+        self._certificate_alerts = ExpiringCertificates(alerts)
         self._origin_alerts = ResponseOriginAlerts(alerts)
-        self._notices = ServiceCheckNotices(alerts)
+        self._notices = ServiceCheckAlerts(alerts)
         self._extra_sources = extra_sources
         self._monitors: Watchable[MonitorList] = Watchable(settings.monitors)
         self._agents: Watchable[tuple[str, ...]] = Watchable(settings.agents)
         self._store = factory.make_store_source(config, clock, self._agents, alerts, counters)
         self._receiver = factory.make_receiver(config, clock, lambda: self._agents.value, alerts)
-        self._opened = [source for source in (self._receiver, self._store) if source is not None]
+        self._sources = [source for source in (self._receiver, self._store) if source is not None]
         self._prober: factory.LocalSource | None = None
         self._prober_scope = trio.CancelScope()
         self._nursery: trio.Nursery | None = None
         self._alerts = alerts
 
     @property
-    def monitor_list(self) -> MonitorListStore | None:
+    def monitor_list_store(self) -> MonitorListStore | None:
         """The store (etcd) from which agents read the monitor list, or None if there is none."""
         return self._store
 
     async def open(self) -> None:
         """Open the sources' listeners and files. Raises `TlsError` or `ListenError`."""
-        for source in self._opened:
+        for source in self._sources:
             await source.open()
 
     async def aclose(self) -> None:
-        for source in self._opened:
+        for source in self._sources:
             with trio.move_on_after(1, shield=True):
                 await source.aclose()
 
@@ -90,7 +90,7 @@ class HealthSources:
         """Run all health sources until cancelled or stopped."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
-            for source in (*self._opened, *self._extra_sources):
+            for source in (*self._sources, *self._extra_sources):
                 nursery.start_soon(source.run, self._forward_report, self._monitors)
             self._start_or_stop_prober()
             task_status.started()
@@ -121,9 +121,9 @@ class HealthSources:
         Implements `dnslb.ports.DeliverReport`.
         """
         self._share_report(report)
-        self._certificates.add_report(report, self._settings.agents)
+        self._certificate_alerts.add_report(report, self._settings.agents)
         if self._prober is not None:
-            self._certificates.set_own_expiries(self._prober.expiring_client_certificates)
+            self._certificate_alerts.set_own_expiries(self._prober.expiring_client_certificates)
         self._origin_alerts.add_report(report, self._settings.agents, self._settings.loadbalancers)
         self._notices.add_report(report, self._settings.agents)
         if new_failures := self._failure_detector.add_report(report):
@@ -131,7 +131,7 @@ class HealthSources:
         # Yield, so that the report is sent to the other members before the local controller spends
         # time on it.
         await trio.lowlevel.checkpoint()
-        await self._deliver(report)
+        await self._deliver_report(report)
         if new_failures:
             self._recheck(_down_siblings(new_failures, report, self._settings))
 
@@ -142,17 +142,17 @@ class HealthSources:
         if monitors and self._receiver is not None:
             self._receiver.recheck(monitors)
 
-    def _request_rechecks(self, monitors: Sequence[Monitor], seen_by: str) -> None:
-        """Ask all other agents to immediately recheck the monitors that agent ``seen_by`` saw fail.
+    def _request_rechecks(self, monitors: Sequence[Monitor], reporting_agent: str) -> None:
+        """Ask all other agents to immediately recheck the monitors that agent ``reporting_agent`` saw fail.
 
         Every agent also rechecks its anchors, in case its own network is what failed.
         """
         anchors = self._settings.anchors
         if self._prober is not None:
-            is_local = seen_by == self._config.instance_id
+            is_local = reporting_agent == self._config.instance_id
             self._prober.recheck_if_up(anchors if is_local else (*monitors, *anchors))
         if self._receiver is not None:
-            self._receiver.recheck_if_up(monitors, seen_by)
+            self._receiver.recheck_if_up(monitors, reporting_agent)
             if anchors:
                 self._receiver.recheck_if_up(anchors, "")
 
@@ -163,14 +163,14 @@ class HealthSources:
         """
         monitors: list[Monitor] = []
         for lb in self._settings.loadbalancers:
-            monitors += [item.monitor for item in lb.endpoints if item.matches_selector(selector)]
+            monitors += [e.monitor for e in lb.endpoints if e.matches_selector(selector)]
             # Let other tasks run, since there may be thousands of load balancers.
             await trio.lowlevel.checkpoint()
         del monitors[RECHECKS_MAX:]
         if self._receiver is not None:
             self._receiver.recheck(monitors)
-        longest_s = max((monitor.timeout_s for monitor in monitors), default=0.0)
-        with trio.move_on_after(min(longest_s, CHECK_S_MAX) + REPORT_DELAY_S):
+        longest_timeout_s = max((monitor.timeout_s for monitor in monitors), default=0.0)
+        with trio.move_on_after(min(longest_timeout_s, CHECK_S_MAX) + REPORT_DELAY_S):
             if self._prober is not None:
                 await self._prober.recheck_and_wait(monitors)
             if len(self._settings.agents) > 1:
@@ -184,11 +184,11 @@ class HealthSources:
         """
         if old_state.overrides is new_state.overrides:
             return
-        names = {lb for lb, _ in old_state.overrides.keys() - new_state.overrides}
+        lb_names = {lb for lb, _ in old_state.overrides.keys() - new_state.overrides}
         monitors = [
             endpoint.monitor
             for lb in self._settings.loadbalancers
-            if not names.isdisjoint((lb.name, ANY_SCOPE))
+            if not lb_names.isdisjoint((lb.name, ANY_SCOPE))
             for endpoint in lb.endpoints
             if find_override(old_state, lb.name, endpoint)
             and not find_override(new_state, lb.name, endpoint)
@@ -201,7 +201,7 @@ class HealthSources:
         """
         return None if self._prober is None else self._prober.round_trip_s(monitor)
 
-    def status(self, monitor: Monitor) -> int:
+    def http_status(self, monitor: Monitor) -> int:
         """Return the HTTP status code of this instance's last check of the monitor if it passed,
         else 0.
         """
@@ -217,12 +217,12 @@ class HealthSources:
             self._prober = factory.make_prober(self._config, self._clock, self._report_late_checks)
             self._prober.set_report_max_age(self._settings.report_max_age_s)
             self._prober_scope = trio.CancelScope()
-            self._nursery.start_soon(self._probe, self._prober, self._prober_scope)
+            self._nursery.start_soon(self._run_prober, self._prober, self._prober_scope)
         elif not should_run and self._prober is not None:
             self._prober_scope.cancel()
             self._prober = None
             self._report_late_checks(None)
-            self._certificates.set_own_expiries({})
+            self._certificate_alerts.set_own_expiries({})
         if self._prober is not None:
             agents = sorted(self._settings.agents)
             self._prober.stagger(agents.index(self._config.instance_id), len(agents))
@@ -233,18 +233,18 @@ class HealthSources:
             return CheckCounters()
         return CheckCounters(prober.counts.started, prober.counts.missed, prober.idle_count)
 
-    def _report_late_checks(self, sentence: str | None) -> None:
-        if sentence is None:
+    def _report_late_checks(self, message: str | None) -> None:
+        if message is None:
             self._alerts.clear(CHECKS_LATE)
             return
-        step = (
+        next_step = (
             "give dnslb more CPU time, or set a longer check interval. To move the checks to "
             "another machine, run dnslb agent there and list it in `agents` instead of this "
             "instance"
         )
-        self._alerts.put("warning", CHECKS_LATE, self._config.instance_id, sentence, step)
+        self._alerts.put("warning", CHECKS_LATE, self._config.instance_id, message, next_step)
 
-    async def _probe(self, prober: factory.LocalSource, scope: trio.CancelScope) -> None:
+    async def _run_prober(self, prober: factory.LocalSource, scope: trio.CancelScope) -> None:
         with scope:
             await prober.run(self._forward_report, self._monitors)
 
@@ -260,24 +260,24 @@ SHORT_INTERVAL_S = 1.0
 """A monitor with at most this interval gains too little from an extra check."""
 
 
-def _down_siblings(failing: Sequence[Monitor], report: Report, settings: Settings) -> list[Monitor]:
-    """Return the monitors that are down on other addresses of the names of ``failing``.
+def _down_siblings(checks: Sequence[Monitor], report: Report, settings: Settings) -> list[Monitor]:
+    """Return the monitors that are down on other addresses of the names of ``checks``.
 
     In a rolling restart, those servers have probably just recovered, and are needed now.
     """
-    monitors, hosts = report.monitors.monitors, {monitor.host for monitor in failing}
-    down = {
+    monitors, failing_hosts = report.monitors.monitors, {monitor.host for monitor in checks}
+    down_checks = {
         monitors[i]
         for i in report.reasons
         if report.votes[i] == DOWN
         and monitors[i].interval_s > SHORT_INTERVAL_S
-        and monitors[i].host not in hosts
+        and monitors[i].host not in failing_hosts
     }
-    if not down:
+    if not down_checks:
         return []
     by_monitor = settings.loadbalancers_by_monitor
-    lbs = {lb.name: lb for monitor in failing for lb in by_monitor.get(monitor, ())}
-    siblings = (e.monitor for lb in lbs.values() for e in lb.endpoints if e.monitor in down)
+    lbs = {lb.name: lb for monitor in checks for lb in by_monitor.get(monitor, ())}
+    siblings = (e.monitor for lb in lbs.values() for e in lb.endpoints if e.monitor in down_checks)
     return list(dict.fromkeys(islice(siblings, RECHECKS_MAX)))
 
 

@@ -39,14 +39,14 @@ EXIT_TIMEOUT_S = 4.8
 FINAL_LOG_S_MAX = 0.1
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
-Load = Callable[[], Config]
+ConfigLoader = Callable[[], Config]
 Signals = AsyncIterator[int]
 
 
-def run_process(config: Config, load: Load) -> int:
+def run_process(config: Config, load_config: ConfigLoader) -> int:
     """Run the daemon until a signal stops it, and return the exit code.
 
-    ``load`` rereads the configuration. The caller has already set up logging and logged the
+    ``load_config`` rereads the configuration. The caller has already set up logging and logged the
     configuration's warnings.
     """
     if not config.lbs_and_templates and not config.provider_configs:
@@ -57,17 +57,17 @@ def run_process(config: Config, load: Load) -> int:
     raise_descriptor_limit()
     configure_malloc()
     try:
-        trio.run(partial(_main, config, load))
+        trio.run(partial(_main, config, load_config))
     except DnslbError as error:
         log.critical("%s", _fatal_message(error, config))
         return 1
-    except BaseExceptionGroup as group:
-        leaves = tuple(leaf_exceptions(group))
-        if any(not isinstance(leaf, DnslbError) for leaf in leaves):
-            log.critical("dnslb cannot continue: this is a bug in dnslb", exc_info=group)
+    except BaseExceptionGroup as error_group:
+        errors = tuple(leaf_exceptions(error_group))
+        if any(not isinstance(leaf, DnslbError) for leaf in errors):
+            log.critical("dnslb cannot continue: this is a bug in dnslb", exc_info=error_group)
             return 1
-        for sentence in dict.fromkeys(_fatal_message(leaf, config) for leaf in leaves):
-            log.critical("%s", sentence)
+        for message in dict.fromkeys(_fatal_message(leaf, config) for leaf in errors):
+            log.critical("%s", message)
         return 1
     return 0
 
@@ -80,23 +80,23 @@ def _fatal_message(error: BaseException, config: Config) -> str:
     """
     if not (isinstance(error, LocalError) and error.in_use):
         return str(error)
-    location = Config.state_dir if config.raft is None else RaftConfig.address
+    unique_flag = Config.state_dir if config.raft is None else RaftConfig.address
     flags = (Config.control_socket, RaftConfig.bind, HealthdConfig.listen)
     set_flags = [flag.name for flag in flags if config.by_flag.get(flag.name) != flag.default]
     # The metrics port can only conflict if it was set explicitly; by default, dnslb picks a free
     # port.
     if config.is_port_explicit and config.port:
         set_flags.append(Config.port.name)
-    *names, last = [f"--{name}" for name in (Config.instance_id.name, location.name, *set_flags)]
+    *names, last = [f"--{name}" for name in (Config.instance_id.name, unique_flag.name, *set_flags)]
     return (
         f"{str(error).removesuffix('.')}. To run two instances on this machine, give each a "
         f"different {', '.join(names)} and {last}."
     )
 
 
-async def _main(config: Config, load: Load) -> None:
+async def _main(config: Config, load_config: ConfigLoader) -> None:
     notifier = SystemdNotifier.from_environment()
-    reloader = Reloader(load, notifier)
+    reloader = Reloader(load_config, notifier)
     # Install signal handlers first, so that a signal during startup is not lost.
     with (
         trio.open_signal_receiver(*STOP_SIGNALS) as stop_signals,
@@ -106,7 +106,7 @@ async def _main(config: Config, load: Load) -> None:
         # The entry point blocked it. Unblock it now, or child processes would inherit the mask.
         signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGHUP})
         async with trio.open_nursery() as nursery:
-            instance = Instance(config, reload=reloader.perform)
+            instance = Instance(config, reload=reloader.request_and_wait)
             nursery.start_soon(_stop_on_signal, stop_signals, instance, notifier)
             nursery.start_soon(_reload_on_sighup, sighups, instance, reloader)
             nursery.start_soon(reloader.run, instance)
@@ -125,14 +125,14 @@ async def _announce_ready(instance: Instance, notifier: SystemdNotifier) -> None
     gc.freeze()
     trim_heap()
     config = instance.config
-    lbs = f"{config.names_text}, provider {config.provider_text or 'none'}"
+    config_summary = f"{config.names_text}, provider {config.provider_text or 'none'}"
     log.info(
         "ready: %s, control socket %s, metrics port %d",
-        lbs,
+        config_summary,
         config.control_socket,
         instance.listeners.info.port,
     )
-    await notifier.ready_with_retry(supervisor_status(instance))
+    await notifier.notify_ready_with_retry(supervisor_status(instance))
 
 
 async def _reload_on_sighup(signals: Signals, instance: Instance, reloader: Reloader) -> None:
@@ -172,8 +172,8 @@ class _ExitWatchdog:
     """
 
     def __init__(self) -> None:
-        self._read_fd, self._write = os.pipe2(os.O_CLOEXEC)
-        os.set_blocking(self._write, False)
+        self._read_fd, self._write_fd = os.pipe2(os.O_CLOEXEC)
+        os.set_blocking(self._write_fd, False)
 
     def wrap_signal_handler(self, signum: signal.Signals) -> None:
         """Wrap trio's handler for a signal so that the watchdog starts even if the event loop is
@@ -182,12 +182,12 @@ class _ExitWatchdog:
         old_handler = signal.getsignal(signum)
         assert callable(old_handler)
 
-        def handle(signum: int, frame: FrameType | None) -> None:
+        def handle_signal(signum: int, frame: FrameType | None) -> None:
             with contextlib.suppress(BlockingIOError):
-                os.write(self._write, b"x")
+                os.write(self._write_fd, b"x")
             old_handler(signum, frame)
 
-        signal.signal(signum, handle)
+        signal.signal(signum, handle_signal)
 
     def wait_and_exit(self) -> None:
         os.read(self._read_fd, 1)

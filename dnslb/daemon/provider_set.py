@@ -22,15 +22,15 @@ CLOSE_S_MAX = 30.0
 class ProviderSet:
     """The open DNS providers and their verifiers, by name. A sole provider has the name "".
 
-    ``beside`` means that another daemon may be using the same providers.
+    ``may_share_with_daemon`` means that another daemon may be using the same providers.
     """
 
-    def __init__(self, clock: Clock, *, beside: bool) -> None:
+    def __init__(self, clock: Clock, *, may_share_with_daemon: bool) -> None:
         self._clock = clock
-        self._beside = beside
+        self._may_share = may_share_with_daemon
         self._configs: dict[str, Config] = {}
         self._zone_locks = defaultdict[str, trio.Lock](trio.Lock)
-        self._is_separate = defaultdict[str, dict[str, bool]](dict)
+        self._separate_zone_cache = defaultdict[str, dict[str, bool]](dict)
         self._unclosed_bundles: list[ProviderBundle] = []
         # For each provider, an event that is set when a reload removes the provider. Whoever waits
         # for the event must then call `close` for that provider.
@@ -43,9 +43,10 @@ class ProviderSet:
 
         Raises `DnslbError` if one fails, in which case none of them is opened.
         """
-        cfgs = [item for item in config.provider_configs if item.provider_name not in self._configs]
+        cfgs = [cfg for cfg in config.provider_configs if cfg.provider_name not in self._configs]
         bundles = [
-            factory.make_provider_bundle(cfg, self._clock, beside=self._beside) for cfg in cfgs
+            factory.make_provider_bundle(cfg, self._clock, may_share_state=self._may_share)
+            for cfg in cfgs
         ]
         for provider_cfg, bundle in zip(cfgs, bundles, strict=True):
             name = provider_cfg.provider_name
@@ -53,21 +54,21 @@ class ProviderSet:
             self.removal_events[name] = trio.Event()
             if (verifier := factory.make_verifier(provider_cfg, bundle, self._clock)) is not None:
                 self.verifiers[name] = verifier
-        return [item.provider_name for item in cfgs]
+        return [cfg.provider_name for cfg in cfgs]
 
-    def guard(
-        self, name: str, guard: Callable[[Fence], Fence], is_shared: Callable[[str], bool]
+    def wrap_fence(
+        self, name: str, add_checks: Callable[[Fence], Fence], is_shared: Callable[[str], bool]
     ) -> None:
         """Add ownership checks to the fence of the provider ``name``, before the provider is used.
 
-        ``guard`` wraps the fence in the coordinator's checks. ``is_shared`` returns whether several
-        providers host a given zone.
+        ``add_checks`` wraps the fence in the coordinator's checks. ``is_shared`` returns whether
+        several providers host a given zone.
         """
         bundle = self.bundles[name]
         if bundle.fence is not None:
-            fence = guard(bundle.fence)
+            fence = add_checks(bundle.fence)
             if name:
-                separate_zones = self._is_separate[self._configs[name].destination_digest]
+                separate_zones = self._separate_zone_cache[self._configs[name].destination_digest]
                 fence = DuplicateZoneFence(fence, self._zone_locks, is_shared, separate_zones)
             self.bundles[name] = replace(bundle, fence=fence)
 
@@ -81,9 +82,9 @@ class ProviderSet:
         for cfg in config.provider_configs:
             open_config = self._configs[cfg.provider_name]
             capabilities = self.bundles[cfg.provider_name].provider.capabilities
-            running = open_config.to_provider_settings(capabilities)
+            settings = open_config.to_provider_settings(capabilities)
             all_settings.append(
-                replace(running, zones=cfg.zones, place=open_config.destination_after_reload(cfg))
+                replace(settings, zones=cfg.zones, place=open_config.destination_after_reload(cfg))
             )
         return tuple(all_settings)
 
@@ -91,7 +92,7 @@ class ProviderSet:
         """Apply the reloadable settings to each provider in ``config``, and remove all other
         providers.
         """
-        for name in self._configs.keys() - {item.provider_name for item in config.provider_configs}:
+        for name in self._configs.keys() - {cfg.provider_name for cfg in config.provider_configs}:
             del self._configs[name]
             self.verifiers.pop(name, None)
             self._unclosed_bundles.append(self.bundles.pop(name))
@@ -103,7 +104,7 @@ class ProviderSet:
         """Close a provider that a reload has removed."""
         with trio.move_on_after(CLOSE_S_MAX):
             await bundle.aclose()
-        self._unclosed_bundles = [entry for entry in self._unclosed_bundles if entry is not bundle]
+        self._unclosed_bundles = [b for b in self._unclosed_bundles if b is not bundle]
 
     async def aclose(self) -> None:
         """Close all providers, including removed ones that are still open."""

@@ -27,25 +27,25 @@ from dnslb.model.operator_commands import CommandReply
 from dnslb.model.views.status import Status
 from dnslb.net.system.sdnotify import SystemdNotifier
 
-_RESTART_REQUIRED = "this takes effect after a restart"
+_RESTART_REQUIRED_NOTE = "this takes effect after a restart"
 _REJECTED_MESSAGE = "reload rejected; the previous configuration is still active"
 
 
-def differences_needing_restart(old: Config, new: Config) -> dict[str, str]:
+def differences_needing_restart(old_config: Config, new_config: Config) -> dict[str, str]:
     """Return a message for each changed setting that needs a restart, keyed by the setting's name.
 
     Changes to the file's tables apply immediately, except for the provider tables.
     """
-    sentences = dict(_differences(old, new, "-"))
-    new_providers = {provider.provider_name: provider for provider in new.providers}
-    for provider in old.providers:
+    messages = dict(_diff_config(old_config, new_config, "-"))
+    new_providers = {provider.provider_name: provider for provider in new_config.providers}
+    for provider in old_config.providers:
         if provider.provider_name in new_providers:
             prefix = f"provider.{provider.provider_name}."
-            sentences.update(_differences(provider, new_providers[provider.provider_name], prefix))
-    return sentences
+            messages.update(_diff_config(provider, new_providers[provider.provider_name], prefix))
+    return messages
 
 
-def _differences(old: Config, new: Config, prefix: str) -> Iterator[tuple[str, str]]:
+def _diff_config(old_cfg: Config, new_cfg: Config, prefix: str) -> Iterator[tuple[str, str]]:
     """Yield the name and message of each changed setting that needs a restart.
 
     ``prefix`` is prepended to the names. For one provider among several, only that provider's
@@ -54,7 +54,7 @@ def _differences(old: Config, new: Config, prefix: str) -> Iterator[tuple[str, s
     for flag in FLAGS:
         if flag.live or flag is Config.source:
             continue
-        old_value, new_value = old.by_flag.get(flag.name), new.by_flag.get(flag.name)
+        old_value, new_value = old_cfg.by_flag.get(flag.name), new_cfg.by_flag.get(flag.name)
         if old_value == new_value:
             continue
         if isinstance(old_value, Secret) or isinstance(new_value, Secret):
@@ -62,10 +62,10 @@ def _differences(old: Config, new: Config, prefix: str) -> Iterator[tuple[str, s
         else:
             change = f"has changed from {_format_value(old_value)} to {_format_value(new_value)}"
         setting = prefix + flag.name
-        yield setting, f"{setting.removeprefix('-')} {change}: {_RESTART_REQUIRED}"
-    if old.octodns and new.octodns and old.octodns.table != new.octodns.table:
-        table = f"[{prefix.removeprefix('-')}octodns]"
-        yield table, f"{table} has changed: {_RESTART_REQUIRED}"
+        yield setting, f"{setting.removeprefix('-')} {change}: {_RESTART_REQUIRED_NOTE}"
+    if old_cfg.octodns and new_cfg.octodns and old_cfg.octodns.table != new_cfg.octodns.table:
+        table_header = f"[{prefix.removeprefix('-')}octodns]"
+        yield table_header, f"{table_header} has changed: {_RESTART_REQUIRED_NOTE}"
 
 
 def provider_change_error(old: Config, new: Config) -> str | None:
@@ -79,8 +79,8 @@ def provider_change_error(old: Config, new: Config) -> str | None:
     has_new_type = any(after.get(name, kind) != kind for name, kind in before.items())
     if old.providers and new.providers and not has_new_type:
         return None
-    texts = (old.provider_text or "none", new.provider_text or "none")
-    return "changing the providers from {} to {} requires a restart".format(*texts)
+    provider_texts = (old.provider_text or "none", new.provider_text or "none")
+    return "changing the providers from {} to {} requires a restart".format(*provider_texts)
 
 
 def _format_value(value: object) -> str:
@@ -128,64 +128,64 @@ RESTART_KIND = Kind.CONFIG_RESTART
 
 
 @dataclass(eq=False)
-class _Reload:
-    """One requested reload. ``reply`` holds its result once ``done`` is set."""
+class _ReloadRequest:
+    """One requested reload. ``reply`` holds its result once ``done_event`` is set."""
 
-    requested: trio.Event = field(default_factory=trio.Event)
-    done: trio.Event = field(default_factory=trio.Event)
+    request_event: trio.Event = field(default_factory=trio.Event)
+    done_event: trio.Event = field(default_factory=trio.Event)
     reply: CommandReply = field(default=CommandReply(False))
 
 
 class Reloader:
     """Runs configuration reloads in the background, one at a time.
 
-    ``load`` rereads the configuration.
+    ``load_config`` rereads the configuration.
     """
 
-    def __init__(self, load: Callable[[], Config], notifier: SystemdNotifier) -> None:
-        self._load = load
+    def __init__(self, load_config: Callable[[], Config], notifier: SystemdNotifier) -> None:
+        self._load_config = load_config
         self._notifier = notifier
-        self._next_reload = _Reload()
-        self._is_busy = False
+        self._next_reload = _ReloadRequest()
+        self._is_reloading = False
 
-    async def perform(self) -> CommandReply:
+    async def request_and_wait(self) -> CommandReply:
         """Request a reload and wait for its result: either all errors, or a summary of what was
         applied.
         """
         pending_reload = self.request()
-        await pending_reload.done.wait()
+        await pending_reload.done_event.wait()
         return pending_reload.reply
 
-    def request(self) -> _Reload:
+    def request(self) -> _ReloadRequest:
         """Request a reload without waiting for it.
 
         If one is already running, another follows, because the files may have changed since it
         started.
         """
-        if self._is_busy:
+        if self._is_reloading:
             log.warning("a reload is already running; another one will follow it")
-        self._next_reload.requested.set()
+        self._next_reload.request_event.set()
         return self._next_reload
 
     async def run(self, instance: Instance) -> None:
         """Reload ``instance`` on each request until cancelled, which may interrupt a reload."""
         while True:
             current_reload = self._next_reload
-            await current_reload.requested.wait()
-            self._next_reload, self._is_busy = _Reload(), True
+            await current_reload.request_event.wait()
+            self._next_reload, self._is_reloading = _ReloadRequest(), True
             # Do not notify systemd during startup: it would take READY=1 to mean that startup is
             # complete.
             has_started = instance.ready.is_set()
             if has_started:
-                await self._notifier.reloading_with_retry()
-            current_reload.reply = await reload(instance, self._load)
+                await self._notifier.notify_reloading_with_retry()
+            current_reload.reply = await reload(instance, self._load_config)
             if has_started:
-                await self._notifier.ready_with_retry(supervisor_status(instance))
-            self._is_busy = False
-            current_reload.done.set()
+                await self._notifier.notify_ready_with_retry(supervisor_status(instance))
+            self._is_reloading = False
+            current_reload.done_event.set()
 
 
-async def reload(instance: Instance, load: Callable[[], Config]) -> CommandReply:
+async def reload(instance: Instance, load_config: Callable[[], Config]) -> CommandReply:
     """Reread and apply the configuration, and return the result for the operator.
 
     Settings that need a restart are detected by comparing with the configuration at process start.
@@ -193,7 +193,7 @@ async def reload(instance: Instance, load: Callable[[], Config]) -> CommandReply
     running_config = instance.providers.effective_config(instance.config)
     try:
         # Parse in a thread: thousands of endpoints would block the event loop for too long.
-        config = await trio.to_thread.run_sync(load, abandon_on_cancel=True)
+        config = await trio.to_thread.run_sync(load_config, abandon_on_cancel=True)
     except ConfigProblems as problems:
         _reject_reload(instance, problems)
         return CommandReply(False, (f"{_REJECTED_MESSAGE}:", *map(str, problems.problems)))
@@ -201,30 +201,30 @@ async def reload(instance: Instance, load: Callable[[], Config]) -> CommandReply
     reason = provider_change_error(running_config, config)
     if reason is not None:
         log.error("%s", reason)
-        sentence = f"{_REJECTED_MESSAGE}. Cause: {reason}"
-        _report_rejected(instance, sentence, "restart this instance")
-        return CommandReply(False, (sentence,))
+        problem = f"{_REJECTED_MESSAGE}. Cause: {reason}"
+        _report_rejected(instance, problem, "restart this instance")
+        return CommandReply(False, (problem,))
     try:
         instance.reconfigure(config)
     except DnslbError as error:
         log.error("%s", error)  # noqa: TRY400 - a configuration error needs no traceback
-        sentence = f"{_REJECTED_MESSAGE}. Cause: {error}"
-        _report_rejected(instance, sentence, "correct the configuration, then reload again")
-        return CommandReply(False, (sentence,))
+        problem = f"{_REJECTED_MESSAGE}. Cause: {error}"
+        _report_rejected(instance, problem, "correct the configuration, then reload again")
+        return CommandReply(False, (problem,))
     instance.alerts.clear(CONFIG_REFUSED)
     instance.alerts.clear(RESTART_KIND)
     for warning in config.warnings:
         log.warning("%s", warning)
     restart_notes = differences_needing_restart(running_config, config)
-    for setting, sentence in restart_notes.items():
+    for setting, problem in restart_notes.items():
         instance.alerts.put(
-            "info", RESTART_KIND, setting, sentence, "restart this instance when convenient"
+            "info", RESTART_KIND, setting, problem, "restart this instance when convenient"
         )
     instance.counters.reloads += 1
     restart_count = len(restart_notes)
     message = f"the configuration was reloaded: {config.names_text}"
-    if leader := leader_with_other_config(instance.cluster_view(), config.digest):
-        message += f"; it takes effect when the leader ({leader}) reloads the same configuration"
+    if leader_id := leader_with_other_config(instance.cluster_view(), config.digest):
+        message += f"; it takes effect when the leader ({leader_id}) reloads the same configuration"
     # Only the event counts the settings, because the reply lists them.
     restart_note = f"; a restart is required to apply {plural(restart_count, 'setting')}"
     instance.record_event("config-reloaded", message + (restart_note if restart_count else ""))
@@ -244,19 +244,19 @@ def leader_with_other_config(cluster: ClusterView, digest: str) -> str | None:
 def _reject_reload(instance: Instance, problems: ConfigProblems) -> None:
     for problem in problems.problems:
         log.error("%s", problem)
-    count = len(problems.problems)
-    detail, step = "", "correct the configuration, then reload again"
-    if count > 1:
-        detail = f"First of {count} errors: "
-        step = "correct the errors that dnslb check --config FILE lists, then reload again"
-    _report_rejected(instance, f"{_REJECTED_MESSAGE}. {detail}{problems.problems[0]}", step)
+    error_count = len(problems.problems)
+    prefix, next_step = "", "correct the configuration, then reload again"
+    if error_count > 1:
+        prefix = f"First of {error_count} errors: "
+        next_step = "correct the errors that dnslb check --config FILE lists, then reload again"
+    _report_rejected(instance, f"{_REJECTED_MESSAGE}. {prefix}{problems.problems[0]}", next_step)
 
 
-def _report_rejected(instance: Instance, sentence: str, next_step: str) -> None:
+def _report_rejected(instance: Instance, message: str, next_step: str) -> None:
     subject = str(instance.config.source or "the configuration")
     instance.counters.reloads_refused += 1
-    instance.record_event(CONFIG_REFUSED, sentence)
-    instance.alerts.put("warning", CONFIG_REFUSED, subject, sentence, next_step)
+    instance.record_event(CONFIG_REFUSED, message)
+    instance.alerts.put("warning", CONFIG_REFUSED, subject, message, next_step)
 
 
 def _reconfigure_logging(config: Config, running_config: Config) -> None:

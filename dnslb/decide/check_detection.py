@@ -47,7 +47,7 @@ class CheckNotSaved:
 
 
 @dataclass(frozen=True, slots=True)
-class StartedResponding:
+class RecentHttpResponse:
     """The servers have begun to respond over HTTP, but not yet for `REDETECT_S`."""
 
 
@@ -60,7 +60,7 @@ class NoPage:
 
 
 @dataclass(frozen=True, slots=True)
-class NeverPassed:
+class CheckNeverPassed:
     """Some servers have never passed their check."""
 
     failures: list[tuple[str, Reason]]
@@ -73,13 +73,13 @@ class ChangedResponse:
     results: list[DetectionResult]
 
 
-DetectionProblem = CheckNotSaved | StartedResponding | NoPage | NeverPassed | ChangedResponse
+DetectionProblem = CheckNotSaved | RecentHttpResponse | NoPage | CheckNeverPassed | ChangedResponse
 
 
 class CheckDetector:
     """Detects which health check suits each name that is configured with bare addresses.
 
-    `detect` examines the agents' reports, `propose` commits newly detected checks, and `adopt` puts
+    `detect` examines the agents' reports, `propose` commits newly detected checks, and `apply` puts
     the stored result into effect. A check is replaced automatically only by one that is not weaker.
     """
 
@@ -87,21 +87,21 @@ class CheckDetector:
         # The auto-detected checks that are stored and in effect, by name.
         self.checks: AutoChecks = {}
         # The current detection problem, for each name that has a problem.
-        self.problems: dict[str, DetectionProblem] = {}
-        # The names whose entry in ``problems`` changed; the status builder clears this set.
-        self.changed_problems: set[str] = set()
+        self.problems_by_name: dict[str, DetectionProblem] = {}
+        # The names whose entry in ``problems_by_name`` changed; the status builder clears this set.
+        self.changed_problem_names: set[str] = set()
         # The load balancers whose detection is incomplete.
         self._incomplete_lbs: dict[str, LoadBalancer] = {}
         self._configured_names: frozenset[str] = frozenset()
         # The path that the page check of each configured name requests.
-        self._paths: dict[str, str] = {}
+        self._paths_by_name: dict[str, str] = {}
         self._quorum = 1
         # Detected checks that are not stored yet.
         self._unstored_checks: dict[str, StoredAutoCheck] = {}
         # The candidate check of each name whose responses changed, and when it was first seen.
         self._candidate_checks: dict[str, tuple[AutoCheck, float]] = {}
-        self._ticket: int | None = None
-        self._not_before_mono = float("-inf")
+        self._commit_ticket: int | None = None
+        self._next_commit_mono = float("-inf")
         self._proposed_checks: dict[str, StoredAutoCheck | None] = {}
         # Why the last commit failed; "" if it succeeded.
         self._commit_error = ""
@@ -110,8 +110,8 @@ class CheckDetector:
     def configure(self, settings: Settings) -> None:
         """Use new settings, which must already include the stored checks."""
         lbs = [lb for lb in settings.loadbalancers if lb.visits.servers]
-        self._paths = {lb.name: lb.visits.servers[0].monitor.path for lb in lbs}
-        self._configured_names = frozenset(self._paths)
+        self._paths_by_name = {lb.name: lb.visits.servers[0].monitor.path for lb in lbs}
+        self._configured_names = frozenset(self._paths_by_name)
         self._incomplete_lbs = {
             lb.name: lb
             for lb in lbs
@@ -123,10 +123,10 @@ class CheckDetector:
             n: check for n, check in self._candidate_checks.items() if n in self._configured_names
         }
         self._unstored_checks.clear()
-        for name in self.problems.keys() - self._configured_names:
+        for name in self.problems_by_name.keys() - self._configured_names:
             self._set_problem(name, None)
 
-    def adopt(self, checks: AutoChecks) -> bool:
+    def apply(self, checks: AutoChecks) -> bool:
         """Put the stored checks into effect, and return whether they changed."""
         old_checks, self.checks = self.checks, checks
         return checks != old_checks
@@ -135,52 +135,52 @@ class CheckDetector:
         self,
         balancers: Mapping[str, Balancer],
         evaluated_names: Iterable[str],
-        details: VoteDetails,
+        vote_details: VoteDetails,
         now: Now,
     ) -> None:
         """Auto-detect health checks from the agents' current reports, and record problems in
-        ``problems``.
+        ``problems_by_name``.
 
         ``evaluated_names`` has the load balancers whose health may have changed.
         """
         if not self._configured_names:
             return
         names = self._configured_names.intersection(evaluated_names)
-        results = [(votes, report.reasons) for votes, report in details.fresh]
+        results = [(votes, report.reasons) for votes, report in vote_details.ballots]
         if results != self._last_results:
             self._last_results = results
             names = names.union(self._incomplete_lbs)
         for name in sorted(names.union(self._candidate_checks)):
-            problem = self._detect_one(balancers[name], details, now)
+            problem = self._detect_lb_check(balancers[name], vote_details, now)
             if name in self._unstored_checks and self._commit_error:
                 problem = CheckNotSaved(self._commit_error)
             self._set_problem(name, problem)
 
     def _set_problem(self, name: str, problem: DetectionProblem | None) -> None:
-        if problem == self.problems.get(name):
+        if problem == self.problems_by_name.get(name):
             return
-        self.changed_problems.add(name)
+        self.changed_problem_names.add(name)
         if problem is None:
-            del self.problems[name]
+            del self.problems_by_name[name]
         else:
-            self.problems[name] = problem
+            self.problems_by_name[name] = problem
 
-    def _detect_one(
-        self, balancer: Balancer, details: VoteDetails, now: Now
+    def _detect_lb_check(
+        self, balancer: Balancer, vote_details: VoteDetails, now: Now
     ) -> DetectionProblem | None:
         """Run detection for one load balancer, and return its problem, if it has one."""
         lb = balancer.lb
         stored_check = self.checks.get(lb.name)
         if stored_check is None or stored_check.way.protocol == "tcp":
-            results = self._agreed_responses(lb, details)
+            results = self._agreed_responses(lb, vote_details)
             check = detect_check(results)
             # If the servers did not respond over HTTP at first but do now, wait until they have
             # kept responding for a while. They may not be web servers: even on a mail server, an
             # ACME client can listen on port 80 for a few seconds.
-            is_new = stored_check is None and lb.name in self.problems
-            is_brief = check is not None and check.protocol == "http" and is_new
-            if not self._is_stable(lb.name, check if is_brief else None, now) and is_brief:
-                return StartedResponding()
+            had_detection_problem = stored_check is None and lb.name in self.problems_by_name
+            may_be_brief = check is not None and check.protocol == "http" and had_detection_problem
+            if not self._is_stable(lb.name, check if may_be_brief else None, now) and may_be_brief:
+                return RecentHttpResponse()
             if check is not None and (stored_check is None or check.protocol != "tcp"):
                 self._unstored_checks[lb.name] = _to_detected_check(check, results)
             elif stored_check is not None:
@@ -190,10 +190,10 @@ class CheckDetector:
         if balancer.healthy:
             self._candidate_checks.pop(lb.name, None)
             self._record_first_pass(balancer, stored_check)
-            return _never_passed_problem(balancer, details)
+            return _never_passed_problem(balancer, vote_details)
         if lb.visits.asked:
-            self._redetect(lb, stored_check.way, self._agreed_responses(lb, details), now)
-        return _changed_response_problem(lb, stored_check.way, details)
+            self._redetect(lb, stored_check.way, self._agreed_responses(lb, vote_details), now)
+        return _changed_response_problem(lb, stored_check.way, vote_details)
 
     def _record_first_pass(self, balancer: Balancer, stored_check: StoredAutoCheck) -> None:
         """Record the addresses that have passed their check for the first time."""
@@ -202,7 +202,7 @@ class CheckDetector:
             passed_hosts = tuple(sorted({*stored_check.lived, *up_addresses}))
             self._unstored_checks[balancer.lb.name] = stored_check._replace(lived=passed_hosts)
 
-    def _agreed_responses(self, lb: LoadBalancer, details: VoteDetails) -> list[DetectionResult]:
+    def _agreed_responses(self, lb: LoadBalancer, votes: VoteDetails) -> list[DetectionResult]:
         """Return the majority's result for each HTTP check of the load balancer's servers.
 
         Returns [] until a quorum of agents has reported on every one of these checks.
@@ -210,7 +210,7 @@ class CheckDetector:
         results = []
         for check in (*lb.visits.checks, *lb.visits.asked):
             if check.monitor.protocol in HTTP_PROTOCOLS and not is_options_check(check.monitor):
-                failures = details.failures(details.monitors.index_of[check.monitor])
+                failures = votes.agent_results(votes.monitors.index_of[check.monitor])
                 result = majority_result(
                     [detection_result(check, reason) for reason in failures], self._quorum
                 )
@@ -242,17 +242,17 @@ class CheckDetector:
             self._candidate_checks[name] = check, now.mono
         return now.mono >= self._candidate_checks[name][1] + REDETECT_S
 
-    def next_due(self, now: Now) -> float | None:
+    def next_due_mono(self, now: Now) -> float | None:
         """Return the next time at which a changed check becomes stable or a failed commit may be
         retried.
 
         A newly detected check is stable once it has stayed the same for `REDETECT_S`.
         """
         deadlines = [since_mono + REDETECT_S for _, since_mono in self._candidate_checks.values()]
-        deadlines.append(self._not_before_mono)
+        deadlines.append(self._next_commit_mono)
         return min((deadline for deadline in deadlines if deadline > now.mono), default=None)
 
-    def take_for_dry_run(self) -> AutoChecks:
+    def take_checks_for_dry_run(self) -> AutoChecks:
         """Return the stored and the newly auto-detected checks together.
 
         A dry run uses this to apply new checks without storing them.
@@ -265,7 +265,7 @@ class CheckDetector:
 
         The commit also removes the stored checks of names that no longer use auto-detection.
         """
-        if self._ticket is not None or now.mono < self._not_before_mono:
+        if self._commit_ticket is not None or now.mono < self._next_commit_mono:
             return []
         changes: dict[str, StoredAutoCheck | None] = {
             name: check
@@ -278,10 +278,10 @@ class CheckDetector:
         if not changes:
             return []
         commit = store.propose(RecordAutoChecks(changes))
-        self._ticket, self._proposed_checks = commit.ticket, changes
+        self._commit_ticket, self._proposed_checks = commit.ticket, changes
         # Limit the rate: each commit rebuilds the settings, which is slow with thousands of names.
         excess_names = max(0, len(self._configured_names) - _NAMES_PER_BATCH)
-        self._not_before_mono = now.mono + excess_names / _NAMES_PER_S
+        self._next_commit_mono = now.mono + excess_names / _NAMES_PER_S
         return [commit]
 
     def on_committed(self, ticket: int) -> list[tuple[str, AutoCheck, str]]:
@@ -289,12 +289,12 @@ class CheckDetector:
 
         The result is empty if the commit did not come from `propose`.
         """
-        if self._ticket != ticket:
+        if self._commit_ticket != ticket:
             return []
-        self._ticket, self._commit_error = None, ""
+        self._commit_ticket, self._commit_error = None, ""
         changes, self._proposed_checks = self._proposed_checks, {}
         return [
-            (name, check.way, self._paths.get(name, "/"))
+            (name, check.way, self._paths_by_name.get(name, "/"))
             for name, check in changes.items()
             if check is not None and (name not in self.checks or self.checks[name].way != check.way)
         ]
@@ -305,10 +305,10 @@ class CheckDetector:
 
         If it did, the commit is retried after a delay.
         """
-        if self._ticket != ticket:
+        if self._commit_ticket != ticket:
             return False
-        self._ticket, self._commit_error, self._last_results = None, error, []
-        self._not_before_mono = now.mono + _RETRY_S
+        self._commit_ticket, self._commit_error, self._last_results = None, error, []
+        self._next_commit_mono = now.mono + _RETRY_S
         return True
 
 
@@ -317,26 +317,26 @@ def _to_detected_check(check: AutoCheck, results: Iterable[DetectionResult]) -> 
     return StoredAutoCheck(check, tuple(sorted(passed_hosts)))
 
 
-def _never_passed_problem(balancer: Balancer, details: VoteDetails) -> DetectionProblem | None:
+def _never_passed_problem(balancer: Balancer, vote_details: VoteDetails) -> DetectionProblem | None:
     """Return the problem for a name where some servers have never passed their check."""
     lb = balancer.lb
     failures: dict[str, Reason] = {}
     for check in lb.visits.checks:
-        reason = details.why_down(details.monitors.index_of[check.monitor])
+        reason = vote_details.down_reason(vote_details.monitors.index_of[check.monitor])
         if reason and check.address in lb.visits.unseen and check.address not in balancer.healthy:
             failures.setdefault(check.address, reason)
-    return NeverPassed(list(failures.items())) if failures else None
+    return CheckNeverPassed(list(failures.items())) if failures else None
 
 
 def _changed_response_problem(
-    lb: LoadBalancer, check: AutoCheck, details: VoteDetails
+    lb: LoadBalancer, check: AutoCheck, votes: VoteDetails
 ) -> DetectionProblem | None:
     """Return the problem for a name whose servers all respond but fail their check."""
-    pages = [
+    page_checks = [
         endpoint
         for endpoint in lb.visits.checks
         if endpoint.monitor.protocol == check.protocol and not is_options_check(endpoint.monitor)
     ]
-    why = [details.why_down(details.monitors.index_of[page.monitor]) for page in pages]
-    results = list(map(detection_result, pages, why))
-    return ChangedResponse(results) if all(why) and all(r.is_working for r in results) else None
+    reasons = [votes.down_reason(votes.monitors.index_of[page.monitor]) for page in page_checks]
+    results = list(map(detection_result, page_checks, reasons))
+    return ChangedResponse(results) if all(reasons) and all(r.is_working for r in results) else None

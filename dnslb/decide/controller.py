@@ -52,7 +52,7 @@ from dnslb.decide.guard.startup_gate import StartupGate
 from dnslb.decide.health.removed_addresses import with_removed_endpoints
 from dnslb.decide.health.votes import AgentTracker
 from dnslb.decide.selection.balancer_set import BalancerSet
-from dnslb.decide.state.discovered import DiscoveredEndpoints
+from dnslb.decide.state.discovered import DiscoveryTracker
 from dnslb.decide.state.store_client import CommandResult, StoreClient
 from dnslb.decide.status.balancer_views import BalancerPresenter
 from dnslb.decide.status.change_history import ChangeHistory
@@ -121,7 +121,7 @@ class Controller:
         # ``_base_settings`` holds the settings as loaded from the configuration. ``_settings`` also
         # includes discovered endpoints and auto-detected checks.
         self._settings = self._base_settings = Settings()
-        self._discovery = DiscoveredEndpoints()
+        self._discovery = DiscoveryTracker()
         self._check_detector = CheckDetector()
         self._agents = AgentTracker()
         self._zones = zones = ZoneRegistry()
@@ -137,10 +137,10 @@ class Controller:
         planner = Planner(describe_reason)
         self._writer = WriteDispatcher(zones, store, self._balancers, planner, self._history, log)
         self._relocation = RelocatedOwnership(zones, store, log)
-        self._results = ProviderResults(
+        self._provider_results = ProviderResults(
             zones, store, self._writer, self._relocation, self._balancers, log, self._stop_if_fenced
         )
-        self._status = StatusBuilder(
+        self._status_builder = StatusBuilder(
             self._agents,
             zones,
             store,
@@ -164,7 +164,7 @@ class Controller:
     @property
     def status(self) -> Status | None:
         """The latest status; None before the first pass."""
-        return self._status.latest_status
+        return self._status_builder.latest_status
 
     def step(self, event: Event, now: Now) -> list[Action]:
         """Run `handle_event` to completion without yielding, and return its actions."""
@@ -177,14 +177,14 @@ class Controller:
         event is passed in.
         """
         self._actions = []
-        if jump_s := self._store.expiry.detect_clock_step(now):
-            self._log.on_clock_step(jump_s, now)
+        if clock_jump_s := self._store.expiry.detect_clock_step(now):
+            self._log.on_clock_step(clock_jump_s, now)
         if stalled_s := self._stalls.check_deadline(self._last_deadline, now):
             self._balancers.discount_stall(stalled_s, now)
         if isinstance(event, SettingsChanged):
             yield from self._configure(event.settings, now)
         else:
-            self._handle(event, now)
+            self._dispatch_event(event, now)
         self._write_log.log_claimed_markers(self._lease, now)
         yield
         if self._are_checks_outdated:
@@ -192,15 +192,15 @@ class Controller:
         self._balancers.count_votes(now)
         yield
         self._scheduler.begin_pass(now.mono)
-        evaluated_names = yield from self._balancers.evaluate(now, reads_zones=self._reads_zones)
+        evaluated_names = yield from self._balancers.run_pass(now, reads_zones=self._reads_zones)
         self._detect_checks(evaluated_names, now)
-        self._gate.refresh(self._agents, self._settings)
-        is_behind = yield from self._plan(evaluated_names, now)
+        self._gate.open_if_quorum(self._agents, self._settings)
+        has_pending_work = yield from self._plan_due_work(evaluated_names, now)
         while self._queued_commands and not self._store.has_pending_command:
             self._on_command(self._queued_commands.popleft(), now)
         # Change the monitor list in the next pass, so that this pass's writes do not wait for it.
         self._are_checks_outdated = self._balancers.are_removed_checks_outdated(evaluated_names)
-        is_behind |= self._are_checks_outdated
+        has_pending_work |= self._are_checks_outdated
         # Verification results affect the status, but never a plan. Mark their zones as changed only
         # after planning, so that these zones are not planned again needlessly.
         self._zones.changed |= self._verifier_reported_zones
@@ -209,10 +209,10 @@ class Controller:
         if not (is_leader or self._settings.dry_run or self._fenced_out_lease is not None):
             self._zones.on_lease_lost()
         self._actions += yield from self._writer.verify(is_leader, now)
-        self._actions += self._log.drain()
+        self._actions += self._log.take_entries()
         yield from self._publish_status(evaluated_names, now)
         self._scheduler.end_pass(now.mono)
-        self._last_deadline = now.mono if is_behind else self._next_deadline(now)
+        self._last_deadline = now.mono if has_pending_work else self._next_deadline(now)
         return self._actions
 
     def deadline(self) -> float | None:
@@ -223,30 +223,30 @@ class Controller:
         """
         return self._last_deadline
 
-    def _handle(self, event: Event, now: Now) -> None:  # noqa: C901 - a flat match
+    def _dispatch_event(self, event: Event, now: Now) -> None:  # noqa: C901 - a flat match
         """Apply an event to the known state. `DeadlineReached` needs nothing but the pass."""
         match event:
             case ReportArrived(report):
                 self._log.on_report(is_ignored=not self._agents.add_report(report))
             case ZoneResultBatch(results):
                 for result in results:
-                    self._handle(result, now)
+                    self._dispatch_event(result, now)
             case ZoneLookupEnded():
-                self._results.on_zone_lookup_ended(event, now)
+                self._provider_results.on_zone_lookup_ended(event, now)
             case MarkerClaimEnded():
-                self._results.on_marker_claim_ended(event, now)
+                self._provider_results.on_marker_claim_ended(event, now)
             case MarkerRead():
-                self._results.on_marker_read(event, now)
+                self._provider_results.on_marker_read(event, now)
             case ZoneRead():
-                self._results.on_zone_read(event, now)
+                self._provider_results.on_zone_read(event, now)
             case WriteEnded():
-                self._results.on_write_ended(event, now)
+                self._provider_results.on_write_ended(event, now)
             case PublicationChecked(verification):
                 self._verifier_reported_zones.add(verification.zone)
                 self._writer.verification.record_report(verification, now)
             case ZonesPossiblyChanged(zones):
                 self._zones.mark_possibly_changed(zones)
-                self._request_markers(zones)
+                self._request_marker_reads(zones)
             case Committed():
                 self._on_committed(event, now)
             case CommitFailed():
@@ -261,9 +261,9 @@ class Controller:
                 self._on_state_loaded(state, guard_age_s, now)
             case EndpointsDiscovered():
                 self._on_discovered(event, now)
-            case MemberConfigsCompared(digest, without_cname):
-                self._writer.members_without_cname = without_cname
-                self._writer.active_configuration.set_agreed(digest)
+            case MemberConfigsCompared(digest, members_without_cname):
+                self._writer.members_without_cname = members_without_cname
+                self._writer.active_configuration.set_agreed_digest(digest)
             case SettingsChanged() | DeadlineReached():
                 pass
 
@@ -274,8 +274,8 @@ class Controller:
         result = self._store.on_committed(ticket, state, now)
         after = self._store.operator.overrides
         changed_keys = {k for k in {*before, *after} if before.get(k) != after.get(k)}
-        names = {lb for lb, _ in changed_keys}
-        self._balancers.evaluate_soon(self._balancers.by_name if ANY_SCOPE in names else names)
+        lbs = {lb for lb, _ in changed_keys}
+        self._balancers.evaluate_soon(self._balancers.by_name if ANY_SCOPE in lbs else lbs)
         self._on_commit_ended(result, now)
         self._discovery.on_commit_ended(ticket)
         self._log.on_checks_detected(self._check_detector.on_committed(ticket), now)
@@ -310,7 +310,7 @@ class Controller:
             targets = {**self._discovery.targets, **event.found}
             self._apply_stored_discovery(targets, self._check_detector.checks, now)
         elif self._lease is not None:
-            self._discovery.add(event.found)
+            self._discovery.queue_targets(event.found)
 
     def _on_stall(self, event: LoopStalled, now: Now) -> None:
         """Handle a stall of the event loop, by excluding its duration from the `down-after` timers.
@@ -321,10 +321,10 @@ class Controller:
         self._log.on_stall(event.stalled_s, now)
         self._balancers.discount_stall(self._stalls.record_stall(event.stalled_s), now)
         if event.stalled_s >= LONG_STALL_S and not self._gate.is_waiting:
-            self._agents.discard_rounds()
+            self._agents.reset_full_rounds()
             self._gate.on_stall(min(event.ended_mono, now.mono))
 
-    def _request_markers(self, zones: Collection[str]) -> None:
+    def _request_marker_reads(self, zone_names: Collection[str]) -> None:
         """Read the ownership markers of zones that someone else has changed.
 
         Another instance may have taken over such a zone, and dnslb should find that out before it
@@ -333,7 +333,7 @@ class Controller:
         """
         if self._lease is None:
             return
-        for name in zones:
+        for name in zone_names:
             zone, provider = self._zones.by_name.get(name), self._settings.provider_of(name)
             if zone is None or not provider.capabilities.fenced:
                 continue
@@ -365,17 +365,17 @@ class Controller:
                     "this instance is still taking over as leader, so the command was not run; "
                     "try again"
                 )
-            accepted = accept_in_order(command, self._command_context(), self._lease.token, now)
+            acceptance = accept_in_order(command, self._command_context(), self._lease.token, now)
         except CommandRefused as refusal:
             self._log.on_command_refused(command, refusal, now)
             self._actions.append(RespondToCommand(event.ticket, False, str(refusal)))
             return
-        if accepted.changes or accepted.names_to_forget or accepted.record:
+        if acceptance.changes or acceptance.names_to_forget or acceptance.record:
             flaps = flap_history(self._balancers, now)
-            commit = self._store.propose_command(event.ticket, command, accepted, flaps, now)
+            commit = self._store.propose_command(event.ticket, command, acceptance, flaps, now)
             self._actions.append(commit)
         else:
-            self._finish_command(CommandResult(event.ticket, command, accepted, None), now)
+            self._finish_command(CommandResult(event.ticket, command, acceptance, None), now)
 
     def _finish_command(self, result: CommandResult, now: Now) -> None:
         """Respond to a command and log its outcome; if it succeeded, apply its other effects."""
@@ -383,16 +383,16 @@ class Controller:
         self._log.on_command_ended(result, now)
         if result.error is not None:
             return
-        command, accepted = result.command, result.accepted
-        if accepted.reread_zones:
-            self._zones.reread(accepted.reread_zones)
-            self._writer.planner.repair_backoff.reset(accepted.reread_zones)
+        command, acceptance = result.command, result.accepted_command
+        if acceptance.reread_zones:
+            self._zones.reread(acceptance.reread_zones)
+            self._writer.planner.repair_backoff.reset(acceptance.reread_zones)
         if command.kind == "release":
-            released_names = (*self._released_names, *accepted.lbs, *accepted.names_to_forget)
+            released_names = (*self._released_names, *acceptance.lbs, *acceptance.names_to_forget)
             self._released_names = released_names[-_RELEASED_NAMES_MAX:]
-        if accepted.names_to_forget:
+        if acceptance.names_to_forget:
             decisions = self._store.decisions
-            for key in [k for k in decisions.owned if k.name in accepted.names_to_forget]:
+            for key in [k for k in decisions.owned if k.name in acceptance.names_to_forget]:
                 decisions.set_owned(key, None)
             self._update_tracked_names()
 
@@ -402,8 +402,8 @@ class Controller:
             zones=frozenset(self._zones.by_name),
             operator=self._store.operator,
             held_changes=self._writer.queue.held_changes,
-            owned=self._store.decisions.owned,
-            active_config_with=self._writer.active_configuration.after_approving,
+            own_rrsets=self._store.decisions.owned,
+            active_config_with=self._writer.active_configuration.digests_after_approving,
             missing_names=self._writer.active_configuration.missing_names,
             released_names=self._released_names,
             settings=self._settings,
@@ -418,7 +418,7 @@ class Controller:
         if self._store.finish_takeover(now):
             self._on_state_replaced(now)
         if result is not None:
-            self._balancers.evaluate_soon(result.accepted.lbs)
+            self._balancers.evaluate_soon(result.accepted_command.lbs)
             self._finish_command(result, now)
 
     # ---------------------------------------------------------- configuration, state and lease
@@ -427,42 +427,42 @@ class Controller:
         self, targets: DiscoveredTargets, checks: AutoChecks, now: Now
     ) -> None:
         """Put the stored discovered endpoints and auto-detected checks into effect."""
-        are_found, are_detected = self._discovery.adopt(targets), self._check_detector.adopt(checks)
-        if are_found or are_detected:
+        has_found, has_detected = self._discovery.adopt(targets), self._check_detector.apply(checks)
+        if has_found or has_detected:
             base_settings = self._base_settings
-            discovers = are_found and (base_settings.endpoint_sources or base_settings.name_tables)
-            if discovers or any(lb.visits.servers for lb in base_settings.loadbalancers):
+            is_dynamic = has_found and (base_settings.endpoint_sources or base_settings.name_tables)
+            if is_dynamic or any(lb.visits.servers for lb in base_settings.loadbalancers):
                 run_to_completion(self._configure(self._base_settings, now))
             else:
                 self._actions.append(UseEndpoints(self._settings, targets))
 
-    def _detect_checks(self, names: Collection[str], now: Now) -> None:
+    def _detect_checks(self, lb_names: Collection[str], now: Now) -> None:
         """Update the auto-detected checks from the agents' reports."""
-        self._check_detector.detect(self._balancers.by_name, names, self._agents.details(), now)
+        self._check_detector.detect(self._balancers.by_name, lb_names, self._agents.snapshot(), now)
         if self._settings.dry_run:
             self._apply_stored_discovery(
-                self._discovery.targets, self._check_detector.take_for_dry_run(), now
+                self._discovery.targets, self._check_detector.take_checks_for_dry_run(), now
             )
 
     def _configure(self, settings: Settings, now: Now) -> Generator[None, None, None]:
         """Apply new settings to all components, and queue the affected load balancers."""
         self._base_settings, old_settings = settings, self._settings
         self._store.decisions.use_locations(settings, is_leader=self._lease is not None)
-        named = self._store.decisions.settings
-        if named.naming:
-            self._actions.append(UseNames(named))
-        settings = named.with_discovered(self._discovery.targets, self._check_detector.checks)
+        named_cfg = self._store.decisions.settings
+        if named_cfg.naming:
+            self._actions.append(UseNames(named_cfg))
+        settings = named_cfg.with_discovery(self._discovery.targets, self._check_detector.checks)
         settings = with_removed_endpoints(settings, old_settings, self._store.owned_addresses)
         self._settings = settings
         self._actions.append(UseEndpoints(settings, self._discovery.targets))
-        moved = self._zones.configure(settings)
+        moved_zones = self._zones.configure(settings)
         self._gate.start(now)
         self._agents.configure(settings)
         self._check_detector.configure(settings)
         same_globals = _without_load_balancers(settings) == _without_load_balancers(old_settings)
         if not same_globals:
             self._zones.changed.update(self._zones.by_name)
-        yield from self._balancers.rebuild(settings, same_globals=same_globals)
+        yield from self._balancers.rebuild(settings, are_globals_unchanged=same_globals)
         self._writer.configure(settings, is_leader=self._lease is not None)
         self._balancers.evaluate_soon(self._store.use_settings(settings))
         self._balancers.restore_flaps(now)
@@ -473,8 +473,8 @@ class Controller:
         yield
         if self._lease is not None:
             self._publish_monitor_list()
-            if moved:
-                self._zones.invalidate(moved, self._lease.clean_start, now.mono)
+            if moved_zones:
+                self._zones.invalidate(moved_zones, self._lease.clean_start, now.mono)
 
     def _publish_monitor_list(self) -> None:
         """Ask the daemon to keep the monitor list published; call when it or the lease changes."""
@@ -492,7 +492,7 @@ class Controller:
                 owned_names.add(key.name)
                 if key.name not in self._zones.name_zones:
                     self._zones.assign_name(key.name, owned_rrset.zone)
-        listed_names = self._relocation.listed_names.items()
+        listed_names = self._relocation.zone_by_listed_name.items()
         local_names = {name for name, zone in listed_names if self._zones.may_be_in(name, zone)}
         self._zones.track_names(self._balancers.by_name.keys() | owned_names | local_names)
         for name, balancer in self._balancers.by_name.items():
@@ -549,36 +549,36 @@ class Controller:
 
     # ------------------------------------------------------------------- plan and publish
 
-    def _plan(self, evaluated_names: list[str], now: Now) -> Generator[None, None, bool]:
+    def _plan_due_work(self, evaluated_names: list[str], now: Now) -> Generator[None, None, bool]:
         """Request the reads, commits and writes that are due, and return whether work is left."""
-        is_leader, is_behind = self._lease is not None, bool(self._balancers.queue)
+        is_leader, has_pending_work = self._lease is not None, bool(self._balancers.queue)
         if not self._store.is_ready or not (is_leader or self._settings.dry_run):
-            return is_behind
+            return has_pending_work
         if self._settings.providers:
             self._actions += self._relocation.due_marker_reads(is_leader, now)
             token = None if self._lease is None else self._lease.token
             self._actions += self._scheduler.due_requests(token, now, self._store.operator.pauses)
             yield
-            self._actions += yield from self._writer.plan(evaluated_names, self._context(now))
-            self._write_log.log_held(self._writer.queue.held_changes, now)
-            is_behind |= self._writer.has_pending_work or bool(self._zones.to_request)
+            self._actions += yield from self._writer.plan(evaluated_names, self._pass_context(now))
+            self._write_log.log_held_changes(self._writer.queue.held_changes, now)
+            has_pending_work |= self._writer.has_pending_work or bool(self._zones.to_request)
         if is_leader:
             self._actions += self._discovery.propose(self._base_settings, self._store, now)
             self._actions += self._check_detector.propose(self._store, now)
-            operator, guard = self._store.operator, self._store.decisions.guard
-            queue, undeclared = self._balancers.queue, self._store.undeclared
+            operator_state, guard = self._store.operator, self._store.decisions.guard
+            queue, name_tracker = self._balancers.queue, self._store.undeclared
             lapsed_ids = lapsed_rejections(
-                operator, self._writer, guard, queue, undeclared, self._context(now)
+                operator_state, self._writer, guard, queue, name_tracker, self._pass_context(now)
             )
             self._actions += self._store.propose_cleanup(lapsed_ids, now)
-        return is_behind
+        return has_pending_work
 
-    def _context(self, now: Now) -> PassContext:
+    def _pass_context(self, now: Now) -> PassContext:
         return PassContext(self._settings, self._balancers.by_name, self._lease, self._gate, now)
 
     def _publish_status(self, evaluated_names: list[str], now: Now) -> Iterator[None]:
-        status = yield from self._status.build(
-            self._context(now),
+        status = yield from self._status_builder.build(
+            self._pass_context(now),
             evaluated_names,
             self._balancers.vote_count,
             self._fenced_out_lease,
@@ -595,18 +595,18 @@ class Controller:
 
     def _next_deadline(self, now: Now) -> float | None:
         due = [
-            self._agents.next_expiry(),
+            self._agents.next_expiry_mono(),
             self._balancers.due_times.earliest_due,
             self._scheduler.next_due(now.mono),
-            self._check_detector.next_due(now),
-            self._status.next_due(now),
+            self._check_detector.next_due_mono(now),
+            self._status_builder.next_due_mono(now),
         ]
         if self._lease is not None:
             due += [self._writer.queue.due_times.earliest_due, self._writer.verification.due_mono]
-            due.append(self._store.next_due(now))
+            due.append(self._store.next_due_mono(now))
         # Ignore due times that are not in the future. This pass has already handled them, so waking
         # up again at once would achieve nothing.
-        due_mono = min((at for at in due if at is not None and at > now.mono), default=float("inf"))
+        due_mono = min((ts for ts in due if ts is not None and ts > now.mono), default=float("inf"))
         return None if due_mono == float("inf") else due_mono
 
 

@@ -19,11 +19,11 @@ class StallTracker:
         # The seconds already deducted for a missed deadline, which must not be deducted again.
         self._deducted_s = 0.0
 
-    def check_deadline(self, deadline: float | None, now: Now) -> float:
-        """Return the seconds to deduct if a stall made the controller miss ``deadline``, or 0."""
-        if deadline is None or now.mono - deadline <= STALL_THRESHOLD_S:
+    def check_deadline(self, deadline_mono: float | None, now: Now) -> float:
+        """Return the seconds to deduct if a stall made the controller miss ``deadline_mono``, or 0."""
+        if deadline_mono is None or now.mono - deadline_mono <= STALL_THRESHOLD_S:
             return 0.0
-        self._deducted_s = now.mono - deadline + STALL_THRESHOLD_S
+        self._deducted_s = now.mono - deadline_mono + STALL_THRESHOLD_S
         return self._deducted_s
 
     def record_stall(self, stalled_s: float) -> float:

@@ -16,8 +16,8 @@ from dnslb.ports import Alerts
 
 ExecuteCommand = Callable[[Command, float], Awaitable[CommandReply]]
 HandleQuery = Callable[[str, Mapping[str, str]], Awaitable[bytes]]
-NewestEpoch = Callable[[], Awaitable[int]]
-Probe = Callable[[ProbeRequest], Awaitable[ProbeReply]]
+GetNewestEpoch = Callable[[], Awaitable[int]]
+ProbeProviders = Callable[[ProbeRequest], Awaitable[ProbeReply]]
 
 
 async def _zero_epoch() -> int:
@@ -69,22 +69,22 @@ class EventRecorder(Protocol):
 class DaemonServices:
     """The services that the daemon provides to an elector."""
 
-    workers: DnsWriters
+    dns_writers: DnsWriters
     execute_command: ExecuteCommand
     """Executes an operator command as the leader."""
     handle_query: HandleQuery
     """Answers a control API query as the leader."""
-    stop: Callable[[], None]
+    request_stop: Callable[[], None]
     """Asks the daemon to shut down."""
     record_event: EventRecorder
     alerts: Alerts
-    voters: Callable[[tuple[str, ...]], None]
+    on_voters_changed: Callable[[tuple[str, ...]], None]
     """Called with the ids of the voters whenever they change."""
-    agreed: Callable[[str, tuple[str, ...]], None]
+    on_digest: Callable[[str, tuple[str, ...]], None]
     """Called with the configuration digest that all voters share ("" if they differ), and the
     members that are not known to support CNAME targets.
     """
-    newest_epoch: NewestEpoch = _zero_epoch
+    get_newest_epoch: GetNewestEpoch = _zero_epoch
     """Returns the highest epoch among our readable ownership markers, or 0 if there is none."""
-    probe: Probe = _empty_probe_reply
+    probe_providers: ProbeProviders = _empty_probe_reply
     """Probes the DNS providers on behalf of the leader."""

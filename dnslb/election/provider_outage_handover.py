@@ -51,7 +51,7 @@ class HandoverPolicy:
         self._recovery_times: deque[float] = deque(maxlen=2 * (SUCCESSES_MAX - SUCCESSES_MIN))
         self._handover_count = 0
         self._last_handover_mono = -math.inf
-        self._not_before_mono = -math.inf
+        self._backoff_until_mono = -math.inf
         self._tried_mono: dict[str, float] = {}
         """The time of the last handover attempt to each other member."""
 
@@ -59,55 +59,55 @@ class HandoverPolicy:
         """Record a round of probes in which no call to the DNS provider succeeded."""
         self.outages.setdefault(provider, ProviderOutage(round_began_mono)).rounds += 1
 
-    def record_success(self, provider: str, mono: float) -> None:
+    def record_success(self, provider: str, now_mono: float) -> None:
         """Record a call that reached the provider, which ends its outage."""
         if self.outages.pop(provider, None) is not None:
-            self._recovery_times.append(mono)
+            self._recovery_times.append(now_mono)
 
-    def record_handover(self, previous_count: int, mono: float) -> None:
+    def record_handover(self, previous_count: int, now_mono: float) -> None:
         """Start the backoff after a handover from or to this member.
 
         ``previous_count`` is the number of recent handovers that preceded this one.
         """
-        self._handover_count = max(previous_count, self.recent_handovers(mono)) + 1
-        self._last_handover_mono = mono
-        self._not_before_mono = mono + _BACKOFF.delay_s(self._handover_count, 0.0)
+        self._handover_count = max(previous_count, self.recent_handovers(now_mono)) + 1
+        self._last_handover_mono = now_mono
+        self._backoff_until_mono = now_mono + _BACKOFF.delay_s(self._handover_count, 0.0)
 
     def end_backoff(self) -> None:
         """Allow the next handover at once. The wait after that one still doubles."""
-        self._not_before_mono = -math.inf
+        self._backoff_until_mono = -math.inf
 
-    def record_attempt(self, member: str, mono: float) -> None:
+    def record_attempt(self, member: str, now: float) -> None:
         """Record the start of a leadership handover to ``member``.
 
         The wait before the next handover applies even if this one fails.
         """
-        self.record_handover(0, mono)
+        self.record_handover(0, now)
         # Drop old entries, because a Kubernetes replica has a new identity after each restart.
-        recent = {peer: at for peer, at in self._tried_mono.items() if mono - at < _BACKOFF_RESET_S}
-        self._tried_mono = recent | {member: mono}
+        times = {peer: ts for peer, ts in self._tried_mono.items() if now - ts < _BACKOFF_RESET_S}
+        self._tried_mono = times | {member: now}
 
-    def recent_handovers(self, mono: float) -> int:
+    def recent_handovers(self, now_mono: float) -> int:
         """Return the number of handovers since the backoff was last reset."""
-        return self._handover_count if mono - self._last_handover_mono < _BACKOFF_RESET_S else 0
+        return self._handover_count if now_mono - self._last_handover_mono < _BACKOFF_RESET_S else 0
 
-    def is_backing_off(self, mono: float) -> bool:
-        return mono < self._not_before_mono
+    def is_backing_off(self, now_mono: float) -> bool:
+        return now_mono < self._backoff_until_mono
 
-    def successes_needed(self, mono: float) -> int:
+    def successes_needed(self, now_mono: float) -> int:
         """Return how many consecutive probes a successor must pass at a provider that the leader
         cannot reach.
         """
-        recovery_count = sum(mono - at < RECOVERY_WINDOW_S for at in self._recovery_times)
+        recovery_count = sum(now_mono - ts < RECOVERY_WINDOW_S for ts in self._recovery_times)
         return SUCCESSES_MIN + recovery_count // 2
 
-    def failed_providers(self, mono: float) -> set[str]:
+    def failed_providers(self, now_mono: float) -> set[str]:
         """Return the providers whose outage has lasted long enough to justify a handover."""
-        threshold = self.successes_needed(mono)
+        threshold = self.successes_needed(now_mono)
         return {provider for provider, outage in self.outages.items() if outage.rounds > threshold}
 
     def choose_successor(
-        self, is_limited: Mapping[str, bool], replies: Mapping[str, ProbeReply], mono: float
+        self, is_limited: Mapping[str, bool], replies: Mapping[str, ProbeReply], now: float
     ) -> str | None:
         """Return the member to hand over to, or None if no member qualifies.
 
@@ -116,14 +116,14 @@ class HandoverPolicy:
         ``is_limited`` maps each provider to whether it has a rate limit; a provider missing from it
         was removed during the round.
         """
-        if self.is_backing_off(mono):
+        if self.is_backing_off(now):
             return None
-        lost, needed = self.failed_providers(mono) & is_limited.keys(), self.successes_needed(mono)
+        lost, minimum = self.failed_providers(now) & is_limited.keys(), self.successes_needed(now)
         gains = {
-            member: sum(reply.successes.get(name, 0) >= needed - is_limited[name] for name in lost)
+            member: sum(reply.successes.get(name, 0) >= minimum - is_limited[name] for name in lost)
             for member, reply in replies.items()
             if all(provider in lost or reply.successes.get(provider) for provider in is_limited)
         }
-        tried = self._tried_mono
-        best = max(gains, key=lambda peer: (gains[peer], -tried.get(peer, -math.inf)), default=None)
-        return best if best is not None and gains[best] else None
+        times = self._tried_mono
+        pick = max(gains, key=lambda peer: (gains[peer], -times.get(peer, -math.inf)), default=None)
+        return pick if pick is not None and gains[pick] else None

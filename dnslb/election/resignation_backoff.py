@@ -34,10 +34,10 @@ class ResignationBackoff:
         self._count = 0
         self._last_resigned_at = -math.inf
 
-    def add(self, reason: str, mono: float) -> tuple[float, str]:
+    def record_resignation(self, reason: str, now_mono: float) -> tuple[float, str]:
         """Record a resignation; return the backoff in seconds and a message for the event log."""
-        is_stable = mono - self._last_resigned_at > 2 * PAUSE_S_MAX
-        self._count, self._last_resigned_at = 1 if is_stable else self._count + 1, mono
+        is_stable = now_mono - self._last_resigned_at > 2 * PAUSE_S_MAX
+        self._count, self._last_resigned_at = 1 if is_stable else self._count + 1, now_mono
         pause_s = _PAUSE_BACKOFF.delay_s(self._count, 0.0)
         text = (
             f"this instance gave up the lease and will not update DNS for {pause_s:.0f} s: {reason}"

@@ -32,8 +32,8 @@ from dnslb.election.state_directory import (
     REPLACED_SUFFIX,
     FileStamp,
     StateDirectory,
-    open_for_owner,
-    stamp_at,
+    open_and_chown,
+    read_stamp,
 )
 from dnslb.errors import StoreError
 from dnslb.model.election.lease import (
@@ -51,7 +51,7 @@ from dnslb.ports import PublishLease, PublishState
 VALUE_BYTES_MAX = 64 * 1024 * 1024
 _BLOCK_BYTES = 4096
 _CAPACITY_FACTOR = 1.5
-_HEADER = re.compile(rb"dnslb-slot 1 (\d{10}) (\d{19}) (\d{10}) ([0-9a-f]{32})\n")
+_HEADER_PATTERN = re.compile(rb"dnslb-slot 1 (\d{10}) (\d{19}) (\d{10}) ([0-9a-f]{32})\n")
 _HEADER_BYTES = 88
 
 
@@ -80,14 +80,14 @@ def newest_slot(data: bytes) -> Slot | None:
 
 
 def _read_slot(data: bytes, capacity: int, slot_index: int) -> Slot | None:
-    header = _HEADER.match(data, slot_index * capacity)
+    header = _HEADER_PATTERN.match(data, slot_index * capacity)
     if header is None:
         return None
     sequence, length = int(header[2]), int(header[3])
     value = data[header.end() : header.end() + length]
-    written = encode_slot(capacity, sequence, value)
-    is_intact = data.startswith(written, slot_index * capacity) and len(value) == length
-    return Slot(sequence, slot_index, value) if is_intact and len(written) <= capacity else None
+    slot_bytes = encode_slot(capacity, sequence, value)
+    is_intact = data.startswith(slot_bytes, slot_index * capacity) and len(value) == length
+    return Slot(sequence, slot_index, value) if is_intact and len(slot_bytes) <= capacity else None
 
 
 class SlotFile:
@@ -105,7 +105,7 @@ class SlotFile:
     def __init__(self, path: Path) -> None:
         self._path = path
         self._current_slot = Slot(0, 0, b"")
-        self._exists = False
+        self._file_exists = False
         self._is_mirrored = True
         self._capacity = 0
         self._own_stamp: FileStamp | None = None
@@ -118,16 +118,16 @@ class SlotFile:
         try:
             with open(self._path, "rb") as file:
                 data = file.read(4 * VALUE_BYTES_MAX)
-                status = os.fstat(file.fileno())
+                file_stat = os.fstat(file.fileno())
         except FileNotFoundError:
             return None
-        self._exists = True
+        self._file_exists = True
         slot = newest_slot(data)
         if slot is None:
             self._current_slot = Slot(0, 0, data)
             return data
         self._current_slot, self._is_mirrored = slot, False
-        self._capacity, self._own_stamp = len(data) // 2, FileStamp.from_stat(status)
+        self._capacity, self._own_stamp = len(data) // 2, FileStamp.from_stat(file_stat)
         return slot.value
 
     def write(self, value: bytes) -> None:
@@ -135,8 +135,8 @@ class SlotFile:
         if len(value) > VALUE_BYTES_MAX:
             raise OSError(f"the state exceeds the limit of {VALUE_BYTES_MAX} bytes")
         slot = Slot(self._current_slot.sequence + 1, 1 - self._current_slot.slot_index, value)
-        fits = _HEADER_BYTES + len(value) <= self._capacity
-        descriptor = self._open_if_unchanged() if fits else None
+        fits_in_slot = _HEADER_BYTES + len(value) <= self._capacity
+        descriptor = self._open_if_unchanged() if fits_in_slot else None
         if descriptor is None:
             self._replace(slot)
             return
@@ -171,7 +171,7 @@ class SlotFile:
 
     def is_in_place(self) -> bool:
         """Return whether the file at the path still has the value last read or written."""
-        if not self._exists or (self._own_stamp and stamp_at(self._path) == self._own_stamp):
+        if not self._file_exists or (self._own_stamp and read_stamp(self._path) == self._own_stamp):
             return True
         try:
             return SlotFile(self._path).read() == self._current_slot.value
@@ -208,8 +208,8 @@ class SlotFile:
             descriptor = os.open(self._path, os.O_WRONLY | os.O_CLOEXEC | os.O_NOFOLLOW)
         except OSError:
             return None
-        status = os.fstat(descriptor)
-        if FileStamp.from_stat(status) == self._own_stamp and status.st_nlink == 1:
+        file_stat = os.fstat(descriptor)
+        if FileStamp.from_stat(file_stat) == self._own_stamp and file_stat.st_nlink == 1:
             return descriptor
         os.close(descriptor)
         return None
@@ -228,14 +228,14 @@ class SlotFile:
         if needed_bytes > capacity:
             capacity = -(-int(needed_bytes * _CAPACITY_FACTOR) // _BLOCK_BYTES) * _BLOCK_BYTES
         slot_bytes = encode_slot(capacity, slot.sequence, slot.value).ljust(capacity, b"\0")
-        status = self._replace_file(slot_bytes + slot_bytes)
-        self._current_slot, self._is_mirrored, self._exists = slot, True, True
-        self._capacity, self._own_stamp = capacity, FileStamp.from_stat(status)
+        file_stat = self._replace_file(slot_bytes + slot_bytes)
+        self._current_slot, self._is_mirrored, self._file_exists = slot, True, True
+        self._capacity, self._own_stamp = capacity, FileStamp.from_stat(file_stat)
 
     def _replace_file(self, data: bytes) -> os.stat_result:
         temp_path = self._path.with_name(self._path.name + ".new")
         try:
-            status = _write_synced(temp_path, data)
+            file_stat = _write_synced(temp_path, data)
             os.rename(temp_path, self._path)
         except OSError:
             with contextlib.suppress(OSError):
@@ -248,10 +248,10 @@ class SlotFile:
             with contextlib.suppress(OSError):
                 self._restore_previous(temp_path)
             raise
-        return status
+        return file_stat
 
     def _restore_previous(self, temp_path: Path) -> None:
-        if not self._exists:
+        if not self._file_exists:
             os.unlink(self._path)
             return
         _write_synced(temp_path, self._current_slot.value)
@@ -266,7 +266,7 @@ def _write_at(descriptor: int, data: bytes, offset: int) -> None:
 
 
 def _write_synced(path: Path, data: bytes) -> os.stat_result:
-    descriptor = open_for_owner(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC)
+    descriptor = open_and_chown(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC)
     try:
         _write_at(descriptor, data, 0)
         os.fsync(descriptor)
@@ -296,9 +296,9 @@ class RunStart:
 
     epoch: int
     """The epoch of the state directory, for fencing tokens."""
-    clean_start: bool
+    is_clean_start: bool
     """Whether the previous run shut down cleanly."""
-    runs: tuple[str, ...] = ()
+    run_nonces: tuple[str, ...] = ()
     """The nonces of the latest dnslb processes that used this state directory, oldest first."""
 
 
@@ -351,11 +351,11 @@ class StateFileStore:
         async with self._lock:
             saved_state = await self._load()
             epoch = saved_state.epoch or next_epoch(self._clock.now().wall, UNOWNED_EPOCH)
-            runs = saved_state.runs
+            run_nonces = saved_state.runs
             if random_text:
-                runs = (*runs, next_run_nonce(runs, random_text))[-RUNS_MAX:]
-            await self._store(replace(saved_state, epoch=epoch, clean_stop=False, runs=runs))
-            return RunStart(epoch, saved_state.clean_stop, runs)
+                run_nonces = (*run_nonces, next_run_nonce(run_nonces, random_text))[-RUNS_MAX:]
+            await self._store(replace(saved_state, epoch=epoch, clean_stop=False, runs=run_nonces))
+            return RunStart(epoch, saved_state.clean_stop, run_nonces)
 
     async def record_clean_stop(self) -> None:
         """Set the clean shutdown flag. No write may be in flight or start afterwards."""
@@ -373,7 +373,7 @@ class StateFileStore:
     async def is_replaced(self) -> bool:
         async with self._lock:
             return await trio.to_thread.run_sync(
-                lambda: stamp_at(self._path) is not None and not self._file.is_in_place()
+                lambda: read_stamp(self._path) is not None and not self._file.is_in_place()
             )
 
     async def rewrite(self) -> Path | None:
@@ -414,8 +414,8 @@ class StateFileStore:
         if data is None:
             return SavedState()
         if len(data) > VALUE_BYTES_MAX:
-            limit = f"larger than {VALUE_BYTES_MAX} bytes"
-            raise StoreError(f"The state file {self._path} is {limit}.")
+            size_problem = f"larger than {VALUE_BYTES_MAX} bytes"
+            raise StoreError(f"The state file {self._path} is {size_problem}.")
         return from_bytes(data, f"The state file {self._path}")
 
     def _write(self, saved_state: SavedState) -> None:
@@ -441,28 +441,28 @@ class SingletonElector:
         self._store = store
         self._instance_id = instance_id
         self._owner_id = owner_id or instance_id
-        self._publish: PublishLease | None = None
+        self._publish_lease: PublishLease | None = None
         self._has_resigned = False
         self.lease: Lease | None = None
 
     async def run(self, publish_lease: PublishLease) -> None:
         """Publish the lease. Raises `StoreError` if the state is corrupt or cannot be written."""
-        start = await self._store.begin_run(secrets.token_hex(6))
+        run_start = await self._store.begin_run(secrets.token_hex(6))
         if self._has_resigned:
             publish_lease(None)
         else:
-            token = FencingToken(self._owner_id, start.epoch, 0, start.runs[-1])
-            runs = frozenset(start.runs)
-            is_clean_start = start.clean_start
-            self.lease = Lease(self._instance_id, token, clean_start=is_clean_start, runs=runs)
+            token = FencingToken(self._owner_id, run_start.epoch, 0, run_start.run_nonces[-1])
+            nonces = frozenset(run_start.run_nonces)
+            is_clean_start = run_start.is_clean_start
+            self.lease = Lease(self._instance_id, token, clean_start=is_clean_start, runs=nonces)
             publish_lease(self.lease)
-            self._publish = publish_lease
+            self._publish_lease = publish_lease
         await trio.sleep_forever()
 
     async def resign(self, reason: str) -> None:
         """Give up the lease until the next restart; there is no other instance to take over."""
         await trio.lowlevel.checkpoint()
         self._has_resigned, self.lease = True, None
-        publish, self._publish = self._publish, None
-        if publish is not None:
-            publish(None)
+        publish_lease, self._publish_lease = self._publish_lease, None
+        if publish_lease is not None:
+            publish_lease(None)

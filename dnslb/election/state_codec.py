@@ -36,7 +36,7 @@ from dnslb.model.state.stored_state import (
     ConfigDigests,
     GuardMemory,
     HeldWithdrawals,
-    Member,
+    LbAddress,
     OwnedRRset,
     RecordDecisions,
     StateChange,
@@ -44,7 +44,7 @@ from dnslb.model.state.stored_state import (
     WithdrawalWindow,
 )
 
-FORMAT = 2
+FORMAT_MAX = 2
 """The newest format version.
 
 A state without `_Additions` is written in format 1, which older releases can read.
@@ -68,20 +68,20 @@ class SavedState:
     runs: tuple[str, ...] = ()
     """The nonces of a single instance's recent runs on this state, oldest first."""
 
-    def guard_age_s(self, wall: float) -> float:
+    def guard_age_s(self, now_wall: float) -> float:
         """Return the seconds since the withdrawal guard's state was saved; never negative, even if
         the clock was set back.
         """
-        return max(0.0, wall - self.guard_wall) if self.guard_wall else 0.0
+        return max(0.0, now_wall - self.guard_wall) if self.guard_wall else 0.0
 
-    def with_changes(self, changes: Iterable[StateChange], wall: float) -> SavedState:
-        """Return a copy with ``changes`` applied at Unix time ``wall``."""
+    def with_changes(self, changes: Iterable[StateChange], now_wall: float) -> SavedState:
+        """Return a copy with ``changes`` applied at Unix time ``now_wall``."""
         state, guard_wall = self.state, self.guard_wall
         for change in changes:
             state = state.apply(change)
             if isinstance(change, RecordDecisions):
-                guard_wall = wall
-        return replace(self, state=state, guard_wall=guard_wall, saved_wall=wall)
+                guard_wall = now_wall
+        return replace(self, state=state, guard_wall=guard_wall, saved_wall=now_wall)
 
 
 class _Envelope(msgspec.Struct, forbid_unknown_fields=True):
@@ -97,7 +97,7 @@ class _Format(msgspec.Struct):
 class _StoredWindow(msgspec.Struct, forbid_unknown_fields=True):
     age_s: float
     base: dict[str, int]
-    withdrawn: list[Member]
+    withdrawn: list[LbAddress]
 
 
 class _Additions(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
@@ -107,7 +107,7 @@ class _Additions(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True)
     places: dict[str, str] = {}
     runs: list[str] = []
     incidents: list[Incident] = []
-    kept_out: list[Member] = []
+    kept_out: list[LbAddress] = []
     found: dict[str, tuple[Target, ...]] = {}
 
 
@@ -163,9 +163,9 @@ def to_bytes(saved_state: SavedState, *, was_stored: bool = False) -> bytes:
                 "The state was not saved because of an internal encoding error; please report "
                 "this bug."
             )
-    except (msgspec.MsgspecError, TypeError, ValueError, OverflowError) as e:
-        raise StoreError(f"The state cannot be written as JSON: {e}.") from e
-    format_version = 1 if document.additions is msgspec.UNSET else FORMAT
+    except (msgspec.MsgspecError, TypeError, ValueError, OverflowError) as error:
+        raise StoreError(f"The state cannot be written as JSON: {error}.") from error
+    format_version = 1 if document.additions is msgspec.UNSET else FORMAT_MAX
     envelope = _Envelope(format_version, _digest(content), msgspec.Raw(content))
     return _encoder.encode(envelope) + b"\n"
 
@@ -188,17 +188,17 @@ def from_snapshot(data: bytes, origin: str) -> SavedState:
     advice = "Use a file saved by 'dnslbctl raft snapshot save'"
     try:
         _format_decoder.decode(data)
-    except (msgspec.MsgspecError, ValueError, RecursionError) as e:
-        raise StoreError(f"{origin} is not a valid snapshot, or is truncated. {advice}.") from e
+    except (msgspec.MsgspecError, ValueError, RecursionError) as error:
+        raise StoreError(f"{origin} is not a valid snapshot, or is truncated. {advice}.") from error
     return _decode(data, origin, "is not a valid snapshot", advice)
 
 
 def _decode(data: bytes, origin: str, error_phrase: str, advice: str) -> SavedState:
     try:
         version = _format_decoder.decode(data).format
-        if not 1 <= version <= FORMAT:
+        if not 1 <= version <= FORMAT_MAX:
             raise StoreError(
-                f"{origin} has format {version}, but this dnslb reads only up to {FORMAT}: run "
+                f"{origin} has format {version}, but this dnslb reads only up to {FORMAT_MAX}: run "
                 f"the newer release that wrote it. {advice}."
             )
         envelope = _envelope_decoder.decode(data)
@@ -207,8 +207,8 @@ def _decode(data: bytes, origin: str, error_phrase: str, advice: str) -> SavedSt
         content = _decoder.decode(envelope.content)
         rows = _owned_rows_decoder.decode(content.owned)
         return _from_content(content, {RRsetKey(name, rtype): rrset for name, rtype, rrset in rows})
-    except (msgspec.MsgspecError, ValueError, RecursionError) as e:
-        raise StoreError(f"{origin} {error_phrase}: {e}. {advice}.") from e
+    except (msgspec.MsgspecError, ValueError, RecursionError) as error:
+        raise StoreError(f"{origin} {error_phrase}: {error}. {advice}.") from error
 
 
 def split_by_format(saved_state: SavedState) -> tuple[SavedState, SavedState]:
@@ -291,38 +291,38 @@ def _to_row(key: RRsetKey, rrset: OwnedRRset) -> bytes:
     return row
 
 
-def _from_content(content: _StateDocument, owned: Mapping[RRsetKey, OwnedRRset]) -> SavedState:
+def _from_content(document: _StateDocument, rrsets: Mapping[RRsetKey, OwnedRRset]) -> SavedState:
     window = None
-    if (stored := content.window) is not None:
+    if (stored := document.window) is not None:
         window = WithdrawalWindow(stored.age_s, stored.base, frozenset(stored.withdrawn))
-    additions = content.additions or _Additions()
+    additions = document.additions or _Additions()
     guard = GuardMemory(
         window=window,
-        held={RRsetKey(name, rtype): hold for name, rtype, hold in content.held},
-        flaps={(lb, address): decode_flaps(flaps) for lb, address, flaps in content.flaps},
-        episodes=content.episodes,
+        held={RRsetKey(name, rtype): hold for name, rtype, hold in document.held},
+        flaps={(lb, address): decode_flaps(flaps) for lb, address, flaps in document.flaps},
+        episodes=document.episodes,
         lost={(lb, address): age_s for lb, address, age_s in additions.lost},
         kept_out=frozenset(additions.kept_out),
     )
     operator = OperatorState(
-        overrides={override.key: override for override in map(decode_override, content.overrides)},
-        pauses=content.pauses,
-        approvals=content.approvals,
-        dropped=content.dropped,
-        deletions=content.deletions,
-        history=content.precedent.commands or (),
+        overrides={override.key: override for override in map(decode_override, document.overrides)},
+        pauses=document.pauses,
+        approvals=document.approvals,
+        dropped=document.dropped,
+        deletions=document.deletions,
+        history=document.precedent.commands or (),
     )
     targets = {p: entry for p, entry in additions.found.items() if not is_auto_check_source(p)}
     checks = {name: check for name, check in decode_auto_checks(additions.found).items() if check}
     locations, holders = decode_places(additions.places)
     known_holders = {zone: holder for zone, holder in holders.items() if holder is not None}
-    active_config = ConfigDigests(content.precedent.digest, content.precedent.prints)
-    checkpoint = Checkpoint(owned, guard, active_config, locations, targets, checks, known_holders)
+    active_config = ConfigDigests(document.precedent.digest, document.precedent.prints)
+    checkpoint = Checkpoint(rrsets, guard, active_config, locations, targets, checks, known_holders)
     return SavedState(
         state=StoredState(operator, checkpoint, tuple(additions.incidents)),
-        epoch=content.epoch,
-        clean_stop=content.clean_stop,
-        saved_wall=content.saved_wall,
-        guard_wall=content.guard_wall,
+        epoch=document.epoch,
+        clean_stop=document.clean_stop,
+        saved_wall=document.saved_wall,
+        guard_wall=document.guard_wall,
         runs=tuple(additions.runs),
     )

@@ -19,7 +19,7 @@ REPLACED_SUFFIX = ".replaced"
 """If someone replaces a state file while dnslb is running, dnslb keeps their file under this suffix
 and rewrites its own.
 """
-LOCK_TRIES = 5
+LOCK_ATTEMPTS_MAX = 5
 LOCK_RETRY_S = 0.02
 
 
@@ -31,17 +31,17 @@ def _chown_to_directory_owner(descriptor: int, directory: Path) -> None:
     """
     if os.geteuid() != 0:
         return
-    owner, file_stat = directory.stat(), os.fstat(descriptor)
+    directory_stat, file_stat = directory.stat(), os.fstat(descriptor)
     # Skip hard links: an attacker could link a file from elsewhere to have root chown it.
-    is_ours = file_stat.st_uid == 0 and (stat.S_ISDIR(file_stat.st_mode) or file_stat.st_nlink == 1)
-    if is_ours and owner.st_uid != 0:
+    is_safe = file_stat.st_uid == 0 and (stat.S_ISDIR(file_stat.st_mode) or file_stat.st_nlink == 1)
+    if is_safe and directory_stat.st_uid != 0:
         # Ignore a failure: in a user namespace the directory's owner may not exist, and then no
         # service runs as that user either.
         with contextlib.suppress(OSError):
-            os.fchown(descriptor, owner.st_uid, owner.st_gid)
+            os.fchown(descriptor, directory_stat.st_uid, directory_stat.st_gid)
 
 
-def open_for_owner(path: Path, flags: int) -> int:
+def open_and_chown(path: Path, flags: int) -> int:
     """Open a new file or directory, and give it to the owner of its parent directory.
 
     Files are created with mode 0600. Symbolic links are not followed. Raises OSError on failure.
@@ -64,11 +64,11 @@ class FileStamp(NamedTuple):
     modified_ns: int
 
     @classmethod
-    def from_stat(cls, status: os.stat_result) -> Self:
-        return cls(status.st_dev, status.st_ino, status.st_size, status.st_mtime_ns)
+    def from_stat(cls, file_stat: os.stat_result) -> Self:
+        return cls(file_stat.st_dev, file_stat.st_ino, file_stat.st_size, file_stat.st_mtime_ns)
 
 
-def stamp_at(path: Path) -> FileStamp | None:
+def read_stamp(path: Path) -> FileStamp | None:
     """Return the stamp of the file at ``path``, or None if it is missing or inaccessible."""
     try:
         return FileStamp.from_stat(os.stat(path))
@@ -76,9 +76,9 @@ def stamp_at(path: Path) -> FileStamp | None:
         return None
 
 
-def _mount_point(path: Path) -> Path:
+def _find_mount_point(path: Path) -> Path:
     real = Path(os.path.realpath(path))
-    return next((one for one in (real, *real.parents) if os.path.ismount(one)), Path(real.root))
+    return next((p for p in (real, *real.parents) if os.path.ismount(p)), Path(real.root))
 
 
 def _make_directory(directory: Path, mode: int) -> None:
@@ -86,7 +86,7 @@ def _make_directory(directory: Path, mode: int) -> None:
         return
     _make_directory(directory.parent, 0o777)
     directory.mkdir(mode, exist_ok=True)
-    os.close(open_for_owner(directory, os.O_RDONLY | os.O_DIRECTORY))
+    os.close(open_and_chown(directory, os.O_RDONLY | os.O_DIRECTORY))
     # An unreadable parent directory cannot be synced, but it is still usable.
     with contextlib.suppress(PermissionError):
         sync_directory(directory.parent)
@@ -107,8 +107,8 @@ def check_usable(path: Path) -> None:
     """
     try:
         call_with_timeout(lambda: check_can_create(path))
-    except OSError as e:
-        raise _unusable_error(path, e) from e
+    except OSError as error:
+        raise _unusable_error(path, error) from error
 
 
 def is_in_use(path: Path) -> bool:
@@ -138,19 +138,19 @@ class StateDirectory:
     def __init__(self, path: Path) -> None:
         self.path = path
         try:
-            self._descriptor = self._open_and_lock()
-        except OSError as e:
-            raise _unusable_error(path, e) from e
-        self._mount_point = _mount_point(path)
+            self._lock_fd = self._open_and_lock()
+        except OSError as error:
+            raise _unusable_error(path, error) from error
+        self._mount_point = _find_mount_point(path)
 
     def is_locked(self) -> bool:
         """Return whether the lock file at the path is still the one that this process holds."""
         try:
-            return os.path.samestat(os.stat(self.path / LOCK_NAME), os.fstat(self._descriptor))
+            return os.path.samestat(os.stat(self.path / LOCK_NAME), os.fstat(self._lock_fd))
         except OSError:
             return False
 
-    def lock_again(self) -> None:
+    def relock_if_lost(self) -> None:
         """Recreate and lock the state directory if this process's lock file is gone. Raises
         `LocalError`.
 
@@ -164,47 +164,47 @@ class StateDirectory:
             raise LocalError(f"The file system at {mount_point} is no longer mounted.")
         try:
             descriptor = self._open_and_lock()
-        except OSError as e:
-            raise LocalError(f"The directory cannot be created or locked: {e.strerror}.") from e
-        old_descriptor, self._descriptor = self._descriptor, descriptor
+        except OSError as err:
+            raise LocalError(f"The directory cannot be created or locked: {err.strerror}.") from err
+        old_descriptor, self._lock_fd = self._lock_fd, descriptor
         os.close(old_descriptor)
-        self._mount_point = _mount_point(self.path)
+        self._mount_point = _find_mount_point(self.path)
 
     def _open_and_lock(self) -> int:
         _make_directory(self.path, 0o700)
-        descriptor = open_for_owner(self.path / LOCK_NAME, os.O_RDWR | os.O_CREAT)
+        descriptor = open_and_chown(self.path / LOCK_NAME, os.O_RDWR | os.O_CREAT)
         try:
-            self._lock(descriptor)
+            self._lock_and_write_pid(descriptor)
         except BaseException:
             os.close(descriptor)
             raise
         return descriptor
 
-    def _lock(self, descriptor: int) -> None:
+    def _lock_and_write_pid(self, descriptor: int) -> None:
         try:
             self._take_lock(descriptor)
-        except BlockingIOError as e:
-            holder = os.pread(descriptor, 20, 0).decode("ascii", "replace").strip()
-            who = f"process {holder}" if holder.isdigit() else "another process"
+        except BlockingIOError as error:
+            holder_pid = os.pread(descriptor, 20, 0).decode("ascii", "replace").strip()
+            owner = f"process {holder_pid}" if holder_pid.isdigit() else "another process"
             raise LocalError(
-                f"The state directory {self.path} is in use by {who}; stop that dnslb first.",
+                f"The state directory {self.path} is in use by {owner}; stop that dnslb first.",
                 in_use=True,
-            ) from e
-        except OSError as e:
+            ) from error
+        except OSError as error:
             raise LocalError(
-                f"The state directory {self.path} cannot be locked: {e.strerror}."
-            ) from e
+                f"The state directory {self.path} cannot be locked: {error.strerror}."
+            ) from error
         try:
             os.ftruncate(descriptor, 0)
             os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
-        except OSError as e:
+        except OSError as error:
             raise LocalError(
-                f"The state directory {self.path} cannot be written: {e.strerror}."
-            ) from e
+                f"The state directory {self.path} cannot be written: {error.strerror}."
+            ) from error
 
     def _take_lock(self, descriptor: int) -> None:
         """Take the lock, retrying briefly because `is_in_use` may hold it for an instant."""
-        for _ in range(LOCK_TRIES - 1):
+        for _ in range(LOCK_ATTEMPTS_MAX - 1):
             with contextlib.suppress(BlockingIOError):
                 fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 return
@@ -213,9 +213,9 @@ class StateDirectory:
 
     def close(self) -> None:
         """Release the lock. Safe to call more than once."""
-        if self._descriptor >= 0:
-            os.close(self._descriptor)
-            self._descriptor = -1
+        if self._lock_fd >= 0:
+            os.close(self._lock_fd)
+            self._lock_fd = -1
 
     def __enter__(self) -> Self:
         return self

@@ -72,24 +72,24 @@ class StateDirectoryMonitor:
         self._lock = trio.Lock()
         self._problem: str | None = None
         self._has_given_up = False
-        self.is_taken = False
+        self.is_locked_by_other = False
         """Whether another process has locked the directory, so this one must not write to DNS."""
         self.on_change: Callable[[], None] = lambda: None
-        """Called when `is_taken` has changed."""
+        """Called when `is_locked_by_other` has changed."""
 
     async def run(self) -> None:
         """Check the directory until cancelled."""
         while True:
             await trio.sleep_until(next_tick(CHECK_INTERVAL_S))
-            await self.check()
+            await self.check_and_repair()
 
     async def require_durable(self) -> None:
         """Raise `CommandRefused` unless the next stored change would survive a restart."""
-        await self.check()
+        await self.check_and_repair()
         if self._problem is not None:
             raise CommandRefused(f"command rejected, nothing was changed: {self._problem}")
 
-    async def check(self) -> None:
+    async def check_and_repair(self) -> None:
         """Check the directory now, and repair it if necessary."""
         async with self._lock:
             if self._has_given_up or (self._problem is None and await self._files.is_in_place()):
@@ -97,17 +97,17 @@ class StateDirectoryMonitor:
             try:
                 await self._repair()
             except LocalError as error:
-                self._set_directory_taken(self.is_taken or error.in_use)
-                self._report(error)
+                self._set_directory_taken(self.is_locked_by_other or error.in_use)
+                self._raise_alert(error)
 
     async def _repair(self) -> None:
         path = self._directory.path
-        if self.is_taken and await self._files.is_replaced():
+        if self.is_locked_by_other and await self._files.is_replaced():
             self._has_given_up = True
             raise LocalError(
                 "The other process has stored its own state in the directory.", in_use=True
             )
-        await trio.to_thread.run_sync(self._directory.lock_again)
+        await trio.to_thread.run_sync(self._directory.relock_if_lost)
         backup_path = await self._files.rewrite()
         self._problem = None
         self._alerts.clear(STATE_DIRECTORY)
@@ -120,27 +120,27 @@ class StateDirectoryMonitor:
             text += f". dnslb found a different state file there and kept it as {backup_path}"
         self._record_event("state-store", text)
 
-    def _set_directory_taken(self, is_taken: bool) -> None:
-        if is_taken != self.is_taken:
-            self.is_taken = is_taken
+    def _set_directory_taken(self, is_locked_by_other: bool) -> None:
+        if is_locked_by_other != self.is_locked_by_other:
+            self.is_locked_by_other = is_locked_by_other
             self.on_change()
 
-    def _report(self, error: LocalError) -> None:
+    def _raise_alert(self, error: LocalError) -> None:
         path = self._directory.path
-        if self.is_taken:
-            what = "and another process has locked it, so this instance has stopped writing to DNS"
-            step = "stop either this instance or the other process"
+        if self.is_locked_by_other:
+            text = "and another process has locked it, so this instance has stopped writing to DNS"
+            advice = "stop either this instance or the other process"
         else:
-            what = (
+            text = (
                 "and dnslb cannot write its state there. The state now exists only in memory, so "
                 "a restart would lose it"
             )
-            step = f"make {path} available and writable again; dnslb then rewrites the state"
+            advice = f"make {path} available and writable again; dnslb then rewrites the state"
         if self._has_given_up:
-            step += "; this instance resumes writing only after a restart"
-        self._problem = f"the state directory {path} was removed or replaced {what}. {error}"
-        step += f". If you must stop this instance before this is fixed, {self._restart_advice}"
-        self._alerts.put("critical", STATE_DIRECTORY, str(path), self._problem, step)
+            advice += "; this instance resumes writing only after a restart"
+        self._problem = f"the state directory {path} was removed or replaced {text}. {error}"
+        advice += f". If you must stop this instance before this is fixed, {self._restart_advice}"
+        self._alerts.put("critical", STATE_DIRECTORY, str(path), self._problem, advice)
 
 
 class DirectoryGuardedElector:
@@ -151,16 +151,16 @@ class DirectoryGuardedElector:
         self._monitor = monitor
 
     async def run(self, publish_lease: PublishLease) -> None:
-        granted: Lease | None = None
+        grant: Lease | None = None
 
         def publish(lease: Lease | None) -> None:
-            nonlocal granted
-            granted = lease
-            publish_lease(None if self._monitor.is_taken else lease)
+            nonlocal grant
+            grant = lease
+            publish_lease(None if self._monitor.is_locked_by_other else lease)
 
         # When the lease is restored, mark it as not a clean start: the process that locked our
         # directory may have written to DNS in the meantime.
-        self._monitor.on_change = lambda: publish(granted and replace(granted, clean_start=False))
+        self._monitor.on_change = lambda: publish(grant and replace(grant, clean_start=False))
         await self._elector.run(publish)
 
     async def resign(self, reason: str) -> None:

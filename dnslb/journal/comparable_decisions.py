@@ -32,14 +32,14 @@ class DecisionFilter:
     def __init__(self) -> None:
         self._last_lines: dict[tuple[str, str], AnyLine] = {}
         """The latest state, keyed by line kind and by the name or id that the line describes."""
-        self._endpoints: dict[str, dict[str, EndpointLine]] = {}
+        self._endpoints_by_lb: dict[str, dict[str, EndpointLine]] = {}
 
     def decisions(self, lines: Iterable[bytes]) -> list[bytes]:
         """Return the decisions in the next batch of output lines, without their message text."""
-        reduced_lines = (self._reduce(from_bytes(line)) for line in lines)
+        reduced_lines = (self._reduce_to_decision(from_bytes(line)) for line in lines)
         return [to_bytes(line) for line in reduced_lines if line is not None]
 
-    def _reduce(self, line: AnyLine) -> AnyLine | None:
+    def _reduce_to_decision(self, line: AnyLine) -> AnyLine | None:
         match line:
             case LogEntryLine(kind="verdict"):
                 return None  # Releases group these differently; `LoadBalancerLine` has the states.
@@ -51,7 +51,7 @@ class DecisionFilter:
                 return self._reduce_loadbalancer(line)
             case LoadBalancerRemovedLine(name=name):
                 self._last_lines.pop(("lb", name), None)
-                self._endpoints.pop(name, None)
+                self._endpoints_by_lb.pop(name, None)
             case DnsChangeLine(change=change):
                 stripped_change = replace(change, reason="", error=_blank_out(change.error))
                 return self._line_if_changed("change", change.id, DnsChangeLine(stripped_change))
@@ -67,16 +67,16 @@ class DecisionFilter:
         return line
 
     def _reduce_loadbalancer(self, line: LoadBalancerLine) -> LoadBalancerLine | None:
-        known = self._endpoints.setdefault(line.name, {})
+        lines_by_id = self._endpoints_by_lb.setdefault(line.name, {})
         endpoints = (endpoint._replace(reason="") for endpoint in line.endpoints)
-        updates = [endpoint for endpoint in endpoints if known.get(endpoint.id) != endpoint]
-        known.update((endpoint.id, endpoint) for endpoint in updates)
-        for id_ in line.gone:
-            known.pop(id_, None)
-        bare = structs.replace(line, sentence="", frozen=_blank_out(line.frozen), endpoints=updates)
-        state = structs.replace(bare, wall=0.0, endpoints=[], gone=[])
+        updates = [endpoint for endpoint in endpoints if lines_by_id.get(endpoint.id) != endpoint]
+        lines_by_id.update((endpoint.id, endpoint) for endpoint in updates)
+        for endpoint_id in line.gone:
+            lines_by_id.pop(endpoint_id, None)
+        copy = structs.replace(line, sentence="", frozen=_blank_out(line.frozen), endpoints=updates)
+        state = structs.replace(copy, wall=0.0, endpoints=[], gone=[])
         is_new = self._line_if_changed("lb", line.name, state) is not None
-        return bare if is_new or updates or line.gone else None
+        return copy if is_new or updates or line.gone else None
 
     def _line_if_changed(self, kind: str, key: str, line: AnyLine) -> AnyLine | None:
         previous_line, self._last_lines[kind, key] = self._last_lines.get((kind, key)), line

@@ -32,24 +32,24 @@ class ChangeCollector:
     def __init__(self) -> None:
         self._changes_by_id: dict[tuple[str, float], ChangeView] = {}
         self._checkpoint: Checkpoint | None = None
-        self._wall = 0.0
+        self._last_line_wall = 0.0
         self._leader = ""
         self._is_behind = self._has_members = False
         self._last_values: dict[RRsetKey, tuple[str, ...]] = {}
-        self._in_flight: dict[RRsetKey, ChangeView] = {}
+        self._in_flight_changes: dict[RRsetKey, ChangeView] = {}
 
     @property
-    def newest_first(self) -> list[ChangeView]:
+    def list_changes(self) -> list[ChangeView]:
         return [*reversed(self._changes_by_id.values())]
 
     def add_file(self, file: JournalFile) -> None:
         reader = EventReader(lambda zone, id_: Plan(zone, (), 0))
         for line in read_lines(file.path, ("began", "settings", "change", "state", "log")):
-            self._add(line, reader)
+            self._add_line(line, reader)
 
-    def _add(self, line: AnyLine, reader: EventReader) -> None:
+    def _add_line(self, line: AnyLine, reader: EventReader) -> None:
         if isinstance(line, LogEntryLine):
-            self._wall = line.wall
+            self._last_line_wall = line.wall
         match line:
             case HeaderLine(first=True):
                 self._leader, self._is_behind = "", True
@@ -62,7 +62,7 @@ class ChangeCollector:
                 self._add_change(change)
                 self._track_write(change)
             case StoredStateLine(at=now):
-                self._wall = now.wall
+                self._last_line_wall = now.wall
                 event = reader.try_decode(line)
                 if isinstance(event, StateLoaded | Committed):
                     checkpoint = event.state.checkpoint
@@ -73,13 +73,13 @@ class ChangeCollector:
             case _:
                 pass
 
-    def _add_checkpoint(self, checkpoint: Checkpoint, wall: float, is_from_peer: bool) -> None:
+    def _add_checkpoint(self, checkpoint: Checkpoint, at_wall: float, is_from_peer: bool) -> None:
         self._resolve_in_flight_writes(checkpoint)
         if is_from_peer and self._checkpoint is not None:
             reason = "reason not recorded in this journal"
             if self._leader:
                 reason = f"applied by {self._leader}; see that member's journal for the reason"
-            for change in changes_between(self._checkpoint, checkpoint, wall, reason):
+            for change in changes_between(self._checkpoint, checkpoint, at_wall, reason):
                 if sorted(change.after) != sorted(self._last_values.get(change.key, change.before)):
                     self._add_change(change)
         self._checkpoint = checkpoint
@@ -104,16 +104,16 @@ class ChangeCollector:
         This includes failed writes, because those may still have taken effect. Their assumed time
         of application is the time of the failure.
         """
-        sent_change = self._in_flight.pop(change.key, None)
+        sent_change = self._in_flight_changes.pop(change.key, None)
         if change.applied_wall is not None:
             return
-        now_wall = max(change.created_wall, self._wall)
+        now_wall = max(change.created_wall, self._last_line_wall)
         if change.state == "applying":
-            self._in_flight[change.key] = replace(change, applied_wall=now_wall)
+            self._in_flight_changes[change.key] = replace(change, applied_wall=now_wall)
         elif sent_change is not None and change.attempts > sent_change.attempts:
             if change.state == "pending":
                 sent_change = replace(sent_change, applied_wall=now_wall)
-            self._in_flight[change.key] = sent_change
+            self._in_flight_changes[change.key] = sent_change
 
     def _resolve_in_flight_writes(self, checkpoint: Checkpoint) -> None:
         """Resolve in-flight writes whose outcome was never recorded.
@@ -121,9 +121,9 @@ class ChangeCollector:
         This happens if dnslb was killed or lost the lease during a write. The write counts as
         applied if the stored state later shows its records.
         """
-        for key, change in [*self._in_flight.items()]:
+        for key, change in [*self._in_flight_changes.items()]:
             owned_rrset = checkpoint.owned.get(key)
             if owned_rrset is None or owned_rrset.intended is None:
-                del self._in_flight[key]
+                del self._in_flight_changes[key]
                 if sorted(change.after) == sorted(owned_rrset.values if owned_rrset else ()):
                     self._add_change(replace(change, state="applied"))

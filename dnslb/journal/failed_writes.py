@@ -72,7 +72,7 @@ class FailedWrites:
         self._unconfirmed_writes = builder.unconfirmed_writes
         for file in files:
             for line in read_lines(file.path, ("began", "event", "events", "change")):
-                builder.add(line)
+                builder.add_line(line)
         for period in builder.all_periods():
             self._periods_by_zone.setdefault(period.zone, []).append(period)
 
@@ -81,29 +81,29 @@ class FailedWrites:
         periods = (period for spans in self._periods_by_zone.values() for period in spans)
         return sorted((period.ended_wall, period.zone) for period in periods)
 
-    def outcome_of(self, plan: Plan, wall: float) -> SimulatedWriteOutcome:
-        """Return the outcome that writing ``plan`` at time ``wall`` would have had."""
+    def simulate_write(self, plan: Plan, at_wall: float) -> SimulatedWriteOutcome:
+        """Return the outcome that writing ``plan`` at time ``at_wall`` would have had."""
         keys = {None, *(change.key for change in plan.changes)}
         for _, key, began_wall, ended_wall in self._periods_by_zone.get(plan.zone, ()):
-            if key in keys and began_wall <= wall < ended_wall:
+            if key in keys and began_wall <= at_wall < ended_wall:
                 failure = Failure("refused" if key else "unknown", "the DNS update failed")
                 return SimulatedWriteOutcome(
-                    failure, None if key else self._pop_unconfirmed(plan.zone, wall)
+                    failure, None if key else self._pop_unconfirmed(plan.zone, at_wall)
                 )
-        return SimulatedWriteOutcome(None, wall)
+        return SimulatedWriteOutcome(None, at_wall)
 
-    def _pop_unconfirmed(self, zone: str, wall: float) -> float | None:
-        """Find a write to ``zone`` whose outcome was unknown at time ``wall``, but that turned out
+    def _pop_unconfirmed(self, zone: str, at_wall: float) -> float | None:
+        """Find a write to ``zone`` whose outcome was unknown at time ``at_wall``, but that turned out
         to be applied.
 
         Returns the time at which it was confirmed, or None if there is no such write. Each write is
         returned only once.
         """
         writes = self._unconfirmed_writes.get(zone, {})
-        for sent_wall, known_wall in writes.items():
-            if sent_wall <= wall < known_wall:
+        for sent_wall, confirmed_wall in writes.items():
+            if sent_wall <= at_wall < confirmed_wall:
                 del writes[sent_wall]
-                return known_wall
+                return confirmed_wall
         return None
 
 
@@ -127,10 +127,10 @@ class _FailurePeriodBuilder:
         self._ended_periods: list[FailurePeriod] = []
         self._ongoing_failures: dict[str, _OngoingFailure] = {}
         self._refusal_periods: dict[RRsetKey, FailurePeriod] = {}
-        self._written_wall: dict[str, float] = {}
+        self._last_write_wall_by_zone: dict[str, float] = {}
         self._keys: dict[str, set[RRsetKey]] = {}
 
-    def add(self, line: AnyLine) -> None:
+    def add_line(self, line: AnyLine) -> None:
         match line:
             case DnsChangeLine(change=change) if change.state == "applying" and change.plan_id:
                 self._keys.setdefault(change.plan_id, set()).add(change.key)
@@ -154,7 +154,7 @@ class _FailurePeriodBuilder:
             case _:
                 pass
 
-    def _add_outcomes(self, step: InputLine, events: Sequence[tuple[str, msgspec.Raw]]) -> None:
+    def _add_outcomes(self, line: InputLine, events: Sequence[tuple[str, msgspec.Raw]]) -> None:
         for name, value in events:
             if name not in _OUTCOME_EVENTS:
                 continue
@@ -163,30 +163,30 @@ class _FailurePeriodBuilder:
             except msgspec.MsgspecError as error:
                 log.debug("skipping an invalid provider response in the journal: %s", error)
             else:
-                self._add_outcome(name, outcome, step.at.wall)
+                self._add_outcome(name, outcome, line.at.wall)
 
-    def _add_outcome(self, name: str, outcome: _Outcome, wall: float) -> None:
+    def _add_outcome(self, name: str, outcome: _Outcome, at_wall: float) -> None:
         zone, failure = outcome.zone, outcome.failure
         ongoing_failure = self._ongoing_failures.get(zone)
-        sent_wall = wall - outcome.took_s - (_WRITE_DELAY_S if name == "written" else 0.0)
-        sent_wall = max(sent_wall, self._written_wall.get(zone, 0.0))
+        sent_wall = at_wall - outcome.took_s - (_WRITE_DELAY_S if name == "written" else 0.0)
+        sent_wall = max(sent_wall, self._last_write_wall_by_zone.get(zone, 0.0))
         for part_failure, keys in outcome.exceptions:
             if part_failure.kind != "gated":
-                self._refuse(zone, keys, sent_wall, wall)
+                self._refuse(zone, keys, sent_wall, at_wall)
         if failure is None:
             if name == "written":
-                self._end_period(zone, wall)
-                self._written_wall[zone] = wall
+                self._end_period(zone, at_wall)
+                self._last_write_wall_by_zone[zone] = at_wall
             elif name == "read" and ongoing_failure is not None:
-                ongoing_failure.read_wall = min(ongoing_failure.read_wall, wall)
+                ongoing_failure.read_wall = min(ongoing_failure.read_wall, at_wall)
         elif failure.kind != "gated":
             if (failure.kind == "refused" or failure.is_isolated) and name == "written":
                 exception_keys = (keys for _, keys in outcome.exceptions)
                 remaining_keys = self._keys.get(outcome.plan, set()).difference(*exception_keys)
-                self._refuse(zone, remaining_keys, sent_wall, wall)
+                self._refuse(zone, remaining_keys, sent_wall, at_wall)
                 return
             if ongoing_failure is not None and ongoing_failure.read_wall < sent_wall:
-                self._end_period(zone, wall)
+                self._end_period(zone, at_wall)
             period = self._ongoing_failures.setdefault(zone, _OngoingFailure(sent_wall))
             period.sent_wall, period.read_wall = sent_wall, math.inf
 
@@ -195,15 +195,15 @@ class _FailurePeriodBuilder:
             period = self._refusal_periods.get(key) or FailurePeriod(zone, key, sent_wall, 0.0)
             self._refusal_periods[key] = period._replace(ended_wall=wall + REFUSED_S_MAX)
 
-    def _end_period(self, zone: str, wall: float) -> None:
+    def _end_period(self, zone: str, end_wall: float) -> None:
         if (period := self._ongoing_failures.pop(zone, None)) is not None:
-            ended_wall = min(period.read_wall, wall)
+            ended_wall = min(period.read_wall, end_wall)
             self._ended_periods.append(FailurePeriod(zone, None, period.began_wall, ended_wall))
 
-    def _end_open_periods(self, wall: float) -> None:
+    def _end_open_periods(self, end_wall: float) -> None:
         """End all open periods, because this instance stopped writing and another may take over."""
         for zone in list(self._ongoing_failures):
-            self._end_period(zone, wall)
+            self._end_period(zone, end_wall)
 
     def all_periods(self) -> Iterator[FailurePeriod]:
         self._end_open_periods(math.inf)

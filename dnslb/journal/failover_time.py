@@ -29,8 +29,8 @@ class DurationRange(NamedTuple):
         return f"{max_text} s" if min_text == max_text else f"{min_text} to {max_text} s"
 
 
-def sum_ranges(*parts: DurationRange) -> DurationRange:
-    return DurationRange(sum(part.min_s for part in parts), sum(part.max_s for part in parts))
+def sum_ranges(*ranges: DurationRange) -> DurationRange:
+    return DurationRange(sum(r.min_s for r in ranges), sum(r.max_s for r in ranges))
 
 
 class DetectionTime(NamedTuple):
@@ -57,12 +57,12 @@ def estimate_detection_time(monitors: Collection[Monitor]) -> DetectionTime:
     after one. The repeated checks that `fall` requires start right away, even while the first check
     is still waiting for a response.
     """
-    again = [(monitor, (monitor.fall - 1) * FAILURE_GAP_S) for monitor in monitors]
+    delays = [(monitor, (monitor.fall - 1) * FAILURE_GAP_S) for monitor in monitors]
     return DetectionTime(
-        DurationRange(min(s for _, s in again), max(check.interval_s + s for check, s in again)),
+        DurationRange(min(s for _, s in delays), max(check.interval_s + s for check, s in delays)),
         DurationRange(
-            min(check.timeout_s + s for check, s in again),
-            max(check.interval_s + check.timeout_s + s for check, s in again),
+            min(check.timeout_s + s for check, s in delays),
+            max(check.interval_s + check.timeout_s + s for check, s in delays),
         ),
         all(check.hold for check in monitors),
     )
@@ -79,12 +79,12 @@ class DnsUpdateTime(NamedTuple):
     """The number of changes that were measured."""
 
 
-def measure_update_time(newest_first: Iterable[ChangeView]) -> DnsUpdateTime | None:
+def measure_update_time(changes: Iterable[ChangeView]) -> DnsUpdateTime | None:
     """Return the duration of recent DNS updates, ignoring the slowest tenth.
 
     Returns None if this instance has not written anything recently.
     """
-    samples = [view for view in newest_first if view.decided_to_applied_s is not None][:SAMPLES_MAX]
+    samples = [view for view in changes if view.decided_to_applied_s is not None][:SAMPLES_MAX]
     if not samples:
         return None
     durations_s = sorted(map(_duration_s, samples))[: math.ceil(_TYPICAL_QUANTILE * len(samples))]
@@ -92,7 +92,7 @@ def measure_update_time(newest_first: Iterable[ChangeView]) -> DnsUpdateTime | N
 
 
 def _duration_s(change: ChangeView) -> float:
-    published_s = 0.0
+    propagation_s = 0.0
     if change.published_wall is not None and change.applied_wall is not None:
-        published_s = max(0.0, change.published_wall - change.applied_wall)
-    return (change.decided_to_applied_s or 0.0) + published_s
+        propagation_s = max(0.0, change.published_wall - change.applied_wall)
+    return (change.decided_to_applied_s or 0.0) + propagation_s

@@ -93,17 +93,17 @@ class JournalFileWriter:
         self._write_queue: deque[bytes] = deque()
         self._lock = threading.Lock()
 
-    def rotate(self, wall: float) -> None:
+    def rotate(self, now_wall: float) -> None:
         """Start a new file, compress the previous one and delete expired ones.
 
-        Pass 0 as ``wall`` right after a clock jump, so that no file is deleted for its age.
+        Pass 0 as ``now_wall`` right after a clock jump, so that no file is deleted for its age.
         """
         if self._open_path is None:
             # With a Kubernetes Lease, nothing else creates the state directory.
             self._directory.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._directory.mkdir(mode=0o700, exist_ok=True)
-        for part in self._directory.glob("*.part"):
-            part.unlink()  # Remove partial files left by a process that exited during compression.
+        for tmp in self._directory.glob("*.part"):
+            tmp.unlink()  # Remove partial files left by a process that exited during compression.
         for gzip_path in self._directory.glob("*.gz"):
             # Remove the uncompressed original if it was left behind after compression.
             gzip_path.with_suffix("").unlink(missing_ok=True)
@@ -118,7 +118,7 @@ class JournalFileWriter:
         for older_file in older_files:
             if older_file.suffix != ".gz":
                 _compress(older_file)
-        self._prune(wall)
+        self._prune_old_files(now_wall)
 
     def enqueue(self, data: bytes) -> None:
         """Queue data for `flush` without blocking."""
@@ -139,19 +139,19 @@ class JournalFileWriter:
         with self._open_path.open("rb") as file:
             os.fdatasync(file.fileno())
 
-    def _prune(self, wall: float) -> None:
+    def _prune_old_files(self, now_wall: float) -> None:
         files = list_journal_files(self._directory)[:-1]
-        stats = {path: path.stat() for path in files}
-        total_bytes = sum(stat.st_size for stat in stats.values())
-        disk = os.statvfs(self._directory)
-        bytes_max = min(self._bytes_max, DISK_SHARE_MAX * disk.f_blocks * disk.f_frsize)
+        file_stats = {path: path.stat() for path in files}
+        total_bytes = sum(stat.st_size for stat in file_stats.values())
+        fs_stats = os.statvfs(self._directory)
+        bytes_max = min(self._bytes_max, DISK_SHARE_MAX * fs_stats.f_blocks * fs_stats.f_frsize)
         # After a reboot the clock may be years ahead, so measure ages from the newest file.
-        wall = min([wall, *(stats[path].st_mtime for path in files[-1:])])
+        now_wall = min([now_wall, *(file_stats[path].st_mtime for path in files[-1:])])
         for path in files:
-            if total_bytes <= bytes_max and stats[path].st_mtime >= wall - self._age_s_max:
+            if total_bytes <= bytes_max and file_stats[path].st_mtime >= now_wall - self._age_s_max:
                 break
             path.unlink()
-            total_bytes -= stats[path].st_size
+            total_bytes -= file_stats[path].st_size
 
     def _free_disk_space(self) -> None:
         """Delete the oldest files until enough disk space is free, or raise `OSError`.
@@ -169,9 +169,9 @@ class JournalFileWriter:
             older_files.pop(0).unlink()
 
     def _has_disk_space(self) -> bool:
-        disk = os.statvfs(self._directory)
-        free_min = min(FREE_BYTES_MIN, FREE_SHARE_MIN * disk.f_blocks * disk.f_frsize)
-        return disk.f_bavail * disk.f_frsize >= free_min
+        fs_stats = os.statvfs(self._directory)
+        free_bytes_min = min(FREE_BYTES_MIN, FREE_SHARE_MIN * fs_stats.f_blocks * fs_stats.f_frsize)
+        return fs_stats.f_bavail * fs_stats.f_frsize >= free_bytes_min
 
 
 def _compress(path: Path) -> None:

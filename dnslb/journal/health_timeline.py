@@ -34,66 +34,66 @@ class TimelineReader:
         self.timelines: Timelines = {}
         self._since_wall = since_wall
         self._run_id = ""
-        self._ended_wall = since_wall
+        self._last_step_wall = since_wall
 
     def add_file(self, file: JournalFile) -> None:
         if file.header.run != self._run_id:
-            self.end()
+            self.close_timelines()
             self._run_id = file.header.run
-        for line in self._all_timelines() if file.header.jumped_s else ():
-            _shift_transitions(line, file.header.jumped_s)
-        for journal_line in read_lines(file.path, ("lb", "lb-gone"), and_last_step=True):
+        for timeline in self._all_timelines() if file.header.jumped_s else ():
+            _shift_transitions(timeline, file.header.jumped_s)
+        for journal_line in read_lines(file.path, ("lb", "lb-gone"), include_last_step=True):
             if isinstance(journal_line, InputLine):
-                self._ended_wall = journal_line.at.wall
+                self._last_step_wall = journal_line.at.wall
             elif isinstance(journal_line, CorruptionMarker):
-                self.end()
+                self.close_timelines()
             else:
-                self._add(journal_line)
+                self._add_line(journal_line)
 
-    def _add(self, line: AnyLine) -> None:
+    def _add_line(self, line: AnyLine) -> None:
         match line:
             case LoadBalancerLine():
                 self._add_transition(line.name, "", _HEALTH_BY_LB_STATE[line.state], line.wall)
                 for entry in line.endpoints:
                     self._add_transition(line.name, entry.id, entry.state, entry.since_wall)
-                for id_ in line.gone:
-                    if id_ in self.timelines[line.name]:
-                        self._add_transition(line.name, id_, None, line.wall)
+                for endpoint_id in line.gone:
+                    if endpoint_id in self.timelines[line.name]:
+                        self._add_transition(line.name, endpoint_id, None, line.wall)
             case LoadBalancerRemovedLine(wall=wall, name=name):
-                for id_ in self.timelines.get(name, ()):
-                    self._add_transition(name, id_, None, wall)
+                for endpoint_id in self.timelines.get(name, ()):
+                    self._add_transition(name, endpoint_id, None, wall)
             case _:
                 pass
 
     def _add_transition(
         self, lb: str, endpoint: str, state: VerdictState | None, wall: float
     ) -> None:
-        line = self.timelines.setdefault(lb, {}).setdefault(endpoint, [])
-        if state == (line[-1].state if line else None):
+        timeline = self.timelines.setdefault(lb, {}).setdefault(endpoint, [])
+        if state == (timeline[-1].state if timeline else None):
             return
-        wall = max(wall, line[-1].wall if line else self._since_wall)
+        wall = max(wall, timeline[-1].wall if timeline else self._since_wall)
         # Drop the previous state if it had zero duration or ended before the requested period.
-        if line and line[-1].wall == wall:
-            line.pop()
-        line.append(StateTransition(wall, state))
+        if timeline and timeline[-1].wall == wall:
+            timeline.pop()
+        timeline.append(StateTransition(wall, state))
 
-    def end(self) -> None:
+    def close_timelines(self) -> None:
         """End all timelines at the last recorded step; the state after it is unknown."""
-        for line in self._all_timelines():
-            if line and line[-1].state is not None:
-                line.append(StateTransition(max(self._ended_wall, line[-1].wall), None))
+        for timeline in self._all_timelines():
+            if timeline and timeline[-1].state is not None:
+                timeline.append(StateTransition(max(self._last_step_wall, timeline[-1].wall), None))
 
     def _all_timelines(self) -> Iterator[list[StateTransition]]:
-        for endpoints in self.timelines.values():
-            yield from endpoints.values()
+        for timelines_by_endpoint in self.timelines.values():
+            yield from timelines_by_endpoint.values()
 
 
-def _shift_transitions(line: list[StateTransition], seconds: float) -> None:
+def _shift_transitions(timeline: list[StateTransition], offset_s: float) -> None:
     """Shift the current run's transitions by the size of a wall-clock jump, which preserves their
     durations.
     """
-    for index in reversed(range(len(line))):
-        wall, state = line[index]
+    for index in reversed(range(len(timeline))):
+        wall, state = timeline[index]
         if state is None:
             break
-        line[index] = StateTransition(wall + seconds, state)
+        timeline[index] = StateTransition(wall + offset_s, state)

@@ -21,7 +21,7 @@ from dnslb.journal.codec.line_format import (
 )
 from dnslb.journal.dns_changes import ChangeCollector
 from dnslb.journal.health_timeline import TimelineReader
-from dnslb.journal.reader import JournalFile, all_files, files_since, read_lines
+from dnslb.journal.reader import JournalFile, files_since, read_lines, readable_files
 from dnslb.journal.reconstruct import ReconstructedState
 from dnslb.model.current_time import Now
 from dnslb.model.views.status import ChangeView, LogEntry, Status
@@ -56,7 +56,7 @@ class JournalArchive:
                 f"no history is available after {to_time(since_wall)}, because journal writes "
                 "have been failing since then"
             )
-        files = all_files(self.directory)
+        files = readable_files(self.directory)
         earlier_files = [file for file in files if file.header.wall <= wall]
         if not earlier_files:
             detail = f"it begins at {to_time(files[0].header.wall)}" if files else "it is empty"
@@ -66,21 +66,21 @@ class JournalArchive:
             if isinstance(line, InputLine) and line.at.wall > wall:
                 break
             if isinstance(line, CorruptionMarker) and wall > state.now.wall:
-                then = to_time(state.now.wall or earlier_files[-1].header.wall)
-                raise HistoryUnavailable(f"the journal is corrupt after {then}: {line.why}")
-            state.add(line)
+                ts = to_time(state.now.wall or earlier_files[-1].header.wall)
+                raise HistoryUnavailable(f"the journal is corrupt after {ts}: {line.why}")
+            state.apply_line(line)
         else:
-            if earlier_files[-1].is_last_known and wall > state.now.wall + _RUNNING_GRACE_S:
-                then = to_time(state.now.wall)
+            if earlier_files[-1].is_next_unreadable and wall > state.now.wall + _RUNNING_GRACE_S:
+                ts = to_time(state.now.wall)
                 raise HistoryUnavailable(
-                    f"no history is available after {then}, because the next journal file cannot "
+                    f"no history is available after {ts}, because the next journal file cannot "
                     "be read"
                 )
             if earlier_files[-1] is not files[-1]:
-                self._check_running(state, wall, files[len(earlier_files)])
+                self._require_recording_at(state, wall, files[len(earlier_files)])
         return state
 
-    def _check_running(
+    def _require_recording_at(
         self, state: ReconstructedState, wall: float, next_file: JournalFile
     ) -> None:
         """Raise `HistoryUnavailable` if nothing was being recorded at time ``wall``.
@@ -108,17 +108,17 @@ class JournalArchive:
         That is when the configuration and the DNS records of all names are first known. Raises
         `HistoryUnavailable` if there is no such time.
         """
-        state, known = ReconstructedState(), set[str]()
-        basis, names = (state.settings, state.state), state.settings.by_name.keys()
-        for file in all_files(self.directory):
+        state, lbs = ReconstructedState(), set[str]()
+        cache_key, names = (state.settings, state.stored_state), state.settings.by_name.keys()
+        for file in readable_files(self.directory):
             for line in read_lines(file.path):
-                state.add(line)
+                state.apply_line(line)
                 if isinstance(line, LoadBalancerLine) and state.published_ips(line) is not None:
-                    known.add(line.name)
-                if basis[0] is not state.settings or basis[1] is not state.state:
-                    basis = (state.settings, state.state)
+                    lbs.add(line.name)
+                if cache_key[0] is not state.settings or cache_key[1] is not state.stored_state:
+                    cache_key = (state.settings, state.stored_state)
                     names = state.expanded_settings.by_name.keys()
-                if names and len(known) >= len(names) and names <= known and not state.repeats:
+                if names and len(lbs) >= len(names) and names <= lbs and not state.is_in_snapshot:
                     return state.now.wall
         raise HistoryUnavailable(
             "there is nothing to replay yet, because the journal has not recorded the DNS "
@@ -127,7 +127,7 @@ class JournalArchive:
 
     def oldest_time(self) -> float:
         """Return the time at which the journal starts, or infinity if there is no journal."""
-        return min((file.header.wall for file in all_files(self.directory)), default=math.inf)
+        return min((file.header.wall for file in readable_files(self.directory)), default=math.inf)
 
     def timelines(self, since_wall: float, *, ended: bool = False) -> Timelines:
         """Return the health timelines of all load balancers and endpoints since ``since_wall``.
@@ -139,7 +139,7 @@ class JournalArchive:
         for file in files_since(self.directory, since_wall):
             reader.add_file(file)
         if ended or self.unwritten_since_wall is not None:
-            reader.end()
+            reader.close_timelines()
         return reader.timelines
 
     def term_at(self, wall: float) -> int | None:
@@ -147,7 +147,7 @@ class JournalArchive:
 
         Returns None if the process that was running at that time had not logged any election yet.
         """
-        files = [file for file in all_files(self.directory) if file.header.wall <= wall]
+        files = [file for file in readable_files(self.directory) if file.header.wall <= wall]
         for file in reversed(files):
             terms = [
                 line.fields.get("term")
@@ -167,14 +167,14 @@ class JournalArchive:
         """
         files = files_since(self.directory, since_wall)
         runs: list[tuple[float, float | None]] = []
-        began_wall = files[0].header.wall if files else 0.0
+        start_wall = files[0].header.wall if files else 0.0
         for file, next_file in pairwise(files):
             if file.header.run != next_file.header.run:
-                steps = read_lines(file.path, ("began",), and_last_step=True)
+                steps = read_lines(file.path, ("began",), include_last_step=True)
                 step_times = (line.at.wall for line in steps if isinstance(line, InputLine))
-                runs.append((began_wall, max(step_times, default=began_wall)))
-                began_wall = next_file.header.wall
-        return [*runs, (began_wall, None)] if files else []
+                runs.append((start_wall, max(step_times, default=start_wall)))
+                start_wall = next_file.header.wall
+        return [*runs, (start_wall, None)] if files else []
 
     def events(self, since_wall: float) -> Iterator[LogEntry]:
         """Yield the event log entries since ``since_wall``, oldest first."""
@@ -188,7 +188,7 @@ class JournalArchive:
 
         Each change appears once, in its latest state.
         """
-        changes = ChangeCollector()
+        collector = ChangeCollector()
         for file in files_since(self.directory, since_wall):
-            changes.add_file(file)
-        return [change for change in changes.newest_first if change.ended_wall >= since_wall]
+            collector.add_file(file)
+        return [change for change in collector.list_changes if change.ended_wall >= since_wall]

@@ -23,7 +23,7 @@ from dnslb.journal.files import list_journal_files, read_raw_lines
 log = logging.getLogger("dnslb.journal.reading")
 
 
-_START, _LINE_END = b'{"is":"', b"}\n"
+_PREFIX, _LINE_END = b'{"is":"', b"}\n"
 
 
 class JournalFile(NamedTuple):
@@ -31,7 +31,7 @@ class JournalFile(NamedTuple):
 
     path: Path
     header: HeaderLine
-    is_last_known: bool = False
+    is_next_unreadable: bool = False
     """Whether the file that follows this one is unreadable."""
 
 
@@ -45,7 +45,7 @@ def translate_read_errors() -> Iterator[None]:
         raise HistoryUnavailable(f"the journal cannot be read: {reason}") from error
 
 
-def all_files(directory: Path) -> list[JournalFile]:
+def readable_files(directory: Path) -> list[JournalFile]:
     """Return the journal's files, oldest first, skipping those without a readable header."""
     files: list[JournalFile] = []
     for path in list_journal_files(directory):
@@ -54,7 +54,7 @@ def all_files(directory: Path) -> list[JournalFile]:
             header = from_bytes(first_line) if first_line else None
         except UnreadableLine:
             if files:
-                files[-1] = files[-1]._replace(is_last_known=True)
+                files[-1] = files[-1]._replace(is_next_unreadable=True)
             continue
         if isinstance(header, HeaderLine):
             files.append(JournalFile(path, header))
@@ -63,28 +63,28 @@ def all_files(directory: Path) -> list[JournalFile]:
 
 def files_since(directory: Path, wall: float) -> list[JournalFile]:
     """Return the file that was being written at time ``wall``, and all later files."""
-    files = all_files(directory)
+    files = readable_files(directory)
     earlier_count = sum(file.header.wall <= wall for file in files)
     return files[max(earlier_count - 1, 0) :]
 
 
 def read_lines(
-    path: Path, kinds: tuple[str, ...] = (), *, and_last_step: bool = False
+    path: Path, line_kinds: tuple[str, ...] = (), *, include_last_step: bool = False
 ) -> Iterator[AnyLine]:
     """Yield the decoded lines of a file, ending with `CorruptionMarker` if the rest is unreadable.
 
-    ``kinds`` selects line kinds. With ``and_last_step``, the file's last event is also yielded,
-    whatever its kind, so that the caller learns when the file ends.
+    ``line_kinds`` selects line kinds. With ``include_last_step``, the file's last event is also
+    yielded, whatever its kind, so that the caller learns when the file ends.
     """
-    prefixes = tuple(f'{{"is":"{kind}"'.encode() for kind in kinds)
+    prefixes = tuple(f'{{"is":"{kind}"'.encode() for kind in line_kinds)
     last_line, corruption = b"", None
     try:
-        for data in read_raw_lines(path):
-            is_wanted = not kinds or data.startswith(prefixes)
-            if and_last_step and data.find(b',"at":[', 0, 30) > 0:
-                last_line = b"" if is_wanted else data
-            if is_wanted or not data.startswith(_START) or not data.endswith(_LINE_END):
-                yield from _decode_if_supported(data)
+        for raw_line in read_raw_lines(path):
+            is_wanted = not line_kinds or raw_line.startswith(prefixes)
+            if include_last_step and raw_line.find(b',"at":[', 0, 30) > 0:
+                last_line = b"" if is_wanted else raw_line
+            if is_wanted or not raw_line.startswith(_PREFIX) or not raw_line.endswith(_LINE_END):
+                yield from _decode_if_supported(raw_line)
     except CorruptLine as error:
         log.warning("%s is corrupt; skipping the rest of the file: %s", path, error)
         corruption = CorruptionMarker(str(error))
@@ -94,10 +94,10 @@ def read_lines(
         yield corruption
 
 
-def _decode_if_supported(data: bytes) -> Iterator[AnyLine]:
+def _decode_if_supported(raw_line: bytes) -> Iterator[AnyLine]:
     """Yield the decoded line, or nothing if it is from a newer release. Raises `CorruptLine`."""
     try:
-        yield from_bytes(data)
+        yield from_bytes(raw_line)
     except CorruptLine:
         raise
     except UnreadableLine as error:

@@ -71,16 +71,16 @@ class ReconstructedState:
         # The id of the process that wrote the lines.
         self.run = ""
         # Whether the lines being added belong to the snapshot at the start of a file.
-        self.repeats = False
+        self.is_in_snapshot = False
         # When the withdrawal guard's stored state was last updated.
         self.guard_wall = 0.0
-        self._reader = EventReader(lambda zone, id_: Plan(zone, (), 0))
+        self._event_reader = EventReader(lambda zone, plan_id: Plan(zone, (), 0))
         self.settings = Settings()
         self._lease: Lease | None = None
         self._verification_reports: dict[str, VerificationReport] = {}
-        self.reports: dict[str, Report] = {}
-        self._loadbalancers: dict[str, LoadBalancerLine] = {}
-        self._endpoints: dict[str, dict[str, EndpointLine]] = {}
+        self.reports_by_agent: dict[str, Report] = {}
+        self._lb_lines: dict[str, LoadBalancerLine] = {}
+        self._endpoint_lines: dict[str, dict[str, EndpointLine]] = {}
         self._decisions: dict[str, deque[Decision]] = {}
         self._changes: dict[str, ChangeView] = {}
         self._agents: list[AgentStatusEntry] = []
@@ -88,14 +88,14 @@ class ReconstructedState:
         self._gate: str | None = None
         self._leader = ""
 
-    def add(self, line: AnyLine) -> None:
+    def apply_line(self, line: AnyLine) -> None:
         if isinstance(line, InputLine):
             self.now = line.at
         match line:
             case HeaderLine():
-                self.run, self.repeats = line.run, not line.first
+                self.run, self.is_in_snapshot = line.run, not line.first
             case SnapshotEndLine():
-                self.repeats = False
+                self.is_in_snapshot = False
             case (
                 SettingsLine()
                 | StoredStateLine()
@@ -128,8 +128,8 @@ class ReconstructedState:
             del self._changes[next(iter(self._changes))]
 
     def _add_event(self, line: AnyLine) -> None:
-        before = self.state.checkpoint
-        match self._reader.try_decode(line):
+        prev = self.stored_state.checkpoint
+        match self._event_reader.try_decode(line):
             case SettingsChanged(settings):
                 self.settings = settings
             case LeaseChanged(lease):
@@ -139,22 +139,22 @@ class ReconstructedState:
             case PublicationChecked(verification):
                 self._verification_reports[verification.zone] = verification
             case ZoneResultBatch(results):
-                seen = (one.report for one in results if isinstance(one, PublicationChecked))
-                self._verification_reports.update((entry.zone, entry) for entry in seen)
+                reports = (r.report for r in results if isinstance(r, PublicationChecked))
+                self._verification_reports.update((report.zone, report) for report in reports)
             case ReportArrived(report):
-                self.reports[report.agent] = report
+                self.reports_by_agent[report.agent] = report
             case StateLoaded(state, guard_age_s):
                 self.guard_wall = self.now.wall - guard_age_s
-                if self._leader and not self.repeats:
+                if self._leader and not self.is_in_snapshot:
                     reason = f"applied by {self._leader}"
-                    for change in changes_between(before, state.checkpoint, self.now.wall, reason):
+                    for change in changes_between(prev, state.checkpoint, self.now.wall, reason):
                         self._add_change(change)
-            case Committed(_, state) if state.checkpoint.guard != before.guard:
+            case Committed(_, state) if state.checkpoint.guard != prev.guard:
                 self.guard_wall = self.now.wall
 
     def _add_loadbalancer(self, line: LoadBalancerLine) -> None:
-        self._loadbalancers[line.name] = line
-        endpoint_lines = self._endpoints.setdefault(line.name, {})
+        self._lb_lines[line.name] = line
+        endpoint_lines = self._endpoint_lines.setdefault(line.name, {})
         endpoint_lines.update((endpoint.id, endpoint) for endpoint in line.endpoints)
         decision = Decision(line.wall, tuple(line.desired), line.rule, line.sentence)
         history = self._decisions.setdefault(line.name, deque(maxlen=DECISIONS_MAX))
@@ -162,36 +162,36 @@ class ReconstructedState:
             history.append(decision)
 
     def _remove_loadbalancer(self, name: str) -> None:
-        for table in (self._loadbalancers, self._endpoints, self._decisions):
+        for table in (self._lb_lines, self._endpoint_lines, self._decisions):
             table.pop(name, None)
 
     @property
-    def state(self) -> StoredState:
-        return self._reader.state
+    def stored_state(self) -> StoredState:
+        return self._event_reader.state
 
     @property
     def fresh_reports(self) -> Iterator[Report]:
         """The latest report of each agent whose report is still fresh."""
         for agent in self._agents:
-            if agent.fresh and (report := self.reports.get(agent.name)) is not None:
+            if agent.fresh and (report := self.reports_by_agent.get(agent.name)) is not None:
                 yield report
 
     @property
-    def zones(self) -> dict[str, str | None]:
+    def zones_by_lb(self) -> dict[str, str | None]:
         """The zone of each load balancer, or None if no zone was found for it."""
-        return {line.name: line.zone for line in self._loadbalancers.values()}
+        return {line.name: line.zone for line in self._lb_lines.values()}
 
     @property
     def published_addresses(self) -> dict[str, tuple[str, ...]]:
         """The addresses in DNS for each load balancer whose records are known."""
-        by_name = {line.name: self.published_ips(line) for line in self._loadbalancers.values()}
+        by_name = {line.name: self.published_ips(line) for line in self._lb_lines.values()}
         return {name: addresses for name, addresses in by_name.items() if addresses is not None}
 
     @property
     def expanded_settings(self) -> Settings:
         """The settings with the stored discovered names, endpoints and auto-detected checks."""
-        return self.settings.with_discovered(
-            self.state.checkpoint.found, self.state.checkpoint.ways
+        return self.settings.with_discovery(
+            self.stored_state.checkpoint.found, self.stored_state.checkpoint.ways
         )
 
     def status(self, wall: float) -> tuple[Status, Now]:
@@ -200,11 +200,11 @@ class ReconstructedState:
         This assumes that nothing changed between the last journal line that was applied and
         ``wall``.
         """
-        now = self.now.later(max(0.0, wall - self.now.wall))
+        now = self.now.advanced_by(max(0.0, wall - self.now.wall))
         settings = self.expanded_settings
         views = {
-            name: self._view(line, settings.by_name[name], settings.monitors)
-            for name, line in self._loadbalancers.items()
+            name: self._lb_view(line, settings.by_name[name], settings.monitors)
+            for name, line in self._lb_lines.items()
             if name in settings.by_name
         }
         status = Status(
@@ -212,12 +212,12 @@ class ReconstructedState:
             at=now,
             monitors=settings.monitors,
             loadbalancers=views,
-            agents=tuple(map(self._agent, self._agents)),
+            agents=tuple(map(self._agent_view, self._agents)),
             zones={name: _zone(report) for name, report in self._verification_reports.items()},
             changes=tuple(reversed(self._changes.values())),
             lease=self._lease,
             gate=self._gate,
-            operator=self._reader.state.operator,
+            operator=self._event_reader.state.operator,
             released=(),
             attention=self._alerts,
             dry_run=settings.dry_run,
@@ -226,8 +226,8 @@ class ReconstructedState:
         )
         return status, now
 
-    def _agent(self, agent: AgentStatusEntry) -> AgentView:
-        report = self.reports.get(agent.name)
+    def _agent_view(self, agent: AgentStatusEntry) -> AgentView:
+        report = self.reports_by_agent.get(agent.name)
         return AgentView(
             agent.name,
             agent.fresh,
@@ -239,10 +239,10 @@ class ReconstructedState:
             agent.sentence,
         )
 
-    def _view(
+    def _lb_view(
         self, line: LoadBalancerLine, lb: LoadBalancer, monitors: MonitorList
     ) -> LoadBalancerView:
-        endpoint_lines, index_of = self._endpoints[line.name], monitors.index_of
+        endpoint_lines, index_by_monitor = self._endpoint_lines[line.name], monitors.index_of
 
         def build_endpoint_views() -> tuple[EndpointView, ...]:
             return tuple(
@@ -255,7 +255,7 @@ class ReconstructedState:
                     entry.published,
                     entry.flaps,
                     entry.reason,
-                    index_of.get(endpoint.monitor),
+                    index_by_monitor.get(endpoint.monitor),
                 )
                 for endpoint in lb.endpoints
                 if (entry := endpoint_lines.get(endpoint.id)) is not None
@@ -285,7 +285,7 @@ class ReconstructedState:
 
         A follower does not read zones, so its result comes from the state that the leader stored.
         """
-        owned_rrsets = self.state.checkpoint.owned
+        owned_rrsets = self.stored_state.checkpoint.owned
         rrsets = [owned_rrsets.get(RRsetKey(line.name, rtype)) for rtype in MANAGED_RTYPES]
         if self._lease is not None or not any(rrsets):
             return None if line.published is None else tuple(line.published)

@@ -70,7 +70,7 @@ class RecordedController:
     def handle_event(self, event: Event, now: Now) -> Generator[None, None, list[Action]]:
         actions = yield from self._controller.handle_event(event, now)
         if self._recorder is not None:
-            self._recorder.record(event, now, actions)
+            self._recorder.record_step(event, now, actions)
         return actions
 
     def deadline(self) -> float | None:
@@ -92,30 +92,30 @@ class JournalRecorder:
         bytes_max: int,
         age_s_max: float,
         *,
-        instance: str,
+        instance_id: str,
         version: str,
         clock: Clock,
         alerts: Alerts,
     ) -> None:
         self._directory = directory
         self.archive = JournalArchive(directory)
-        self._files = JournalFileWriter(directory, bytes_max, age_s_max)
-        self._instance = instance
+        self._file_writer = JournalFileWriter(directory, bytes_max, age_s_max)
+        self._instance_id = instance_id
         self._version = version
         self._clock = clock
         self._alerts = alerts
         self._run_id = ""
         self._queue: deque[_Step | LogEntry] = deque()
-        self._not_empty = trio.Event()
+        self._not_empty_event = trio.Event()
         self._has_gap = False
-        self._offset_s = 0.0
+        self._wall_offset_s = 0.0
         self._step_encoder = StepEncoder()
-        self._written = 0
-        self._synced_mono = clock.now().mono
-        self._written_wall = clock.now().wall
+        self._file_bytes = 0
+        self._last_sync_mono = clock.now().mono
+        self._last_write_wall = clock.now().wall
         self._file_bytes_max = 0
 
-    def record(self, event: Event, now: Now, actions: list[Action]) -> None:
+    def record_step(self, event: Event, now: Now, actions: list[Action]) -> None:
         """Queue a controller step without blocking."""
         self._enqueue(_Step(event, now, actions))
 
@@ -125,7 +125,7 @@ class JournalRecorder:
 
     def _enqueue(self, item: _Step | LogEntry) -> None:
         self._queue.append(item)
-        self._not_empty.set()
+        self._not_empty_event.set()
         if len(self._queue) >= QUEUE_LENGTH_MAX:
             self._drop_queued()
 
@@ -139,13 +139,13 @@ class JournalRecorder:
         while self._queue:
             item = self._queue.popleft()
             if isinstance(item, _Step):
-                self._step_encoder.skip(*item)
+                self._step_encoder.track_state(*item)
 
     async def run(self) -> None:
         """Write the journal until cancelled, then flush the remaining entries."""
         now = self._clock.now()
-        self._run_id = f"{self._instance}@{now.wall:.3f}"
-        self._offset_s = now.wall - now.mono
+        self._run_id = f"{self._instance_id}@{now.wall:.3f}"
+        self._wall_offset_s = now.wall - now.mono
         is_first = True
         while True:
             try:
@@ -155,7 +155,7 @@ class JournalRecorder:
                 await self._write_until_rotation()
             except Exception as error:  # noqa: BLE001 - the journal must never end the daemon
                 self._report_error(error)
-                self.archive.unwritten_since_wall = self._written_wall
+                self.archive.unwritten_since_wall = self._last_write_wall
                 await trio.sleep(RETRY_S)
                 self._drop_queued()
             is_first = False
@@ -175,48 +175,48 @@ class JournalRecorder:
         )
 
     async def _start_file(self, *, is_first: bool) -> None:
-        now, jumped_s = self._clock.now(), 0.0 if is_first else self._jump_s()
-        wall = 0.0 if jumped_s else now.wall
-        await trio.to_thread.run_sync(self._files.rotate, wall, abandon_on_cancel=True)
+        now, clock_jump_s = self._clock.now(), 0.0 if is_first else self._jump_s()
+        wall = 0.0 if clock_jump_s else now.wall
+        await trio.to_thread.run_sync(self._file_writer.rotate, wall, abandon_on_cancel=True)
         header = HeaderLine(
             FORMAT_VERSION,
             self._run_id,
-            self._instance,
+            self._instance_id,
             self._version,
             now.wall,
             is_first,
             self._has_gap,
-            jumped_s,
+            clock_jump_s,
         )
-        self._offset_s = now.wall - now.mono
+        self._wall_offset_s = now.wall - now.mono
         self._has_gap = False
         lines = [header] if is_first else chain([header], self._step_encoder.snapshot_lines())
         data = await self._encode_lines(iter(lines))
-        self._written = len(data)
+        self._file_bytes = len(data)
         self._file_bytes_max = max(FILE_BYTES_MIN, ROTATION_SIZE_FACTOR * len(data))
         await self._append(data)
 
     async def _write_until_rotation(self) -> None:
         """Append to the current file until it is full, steps are dropped or the clock jumps."""
         try:
-            while self._written < self._file_bytes_max and not (self._has_gap or self._jump_s()):
+            while self._file_bytes < self._file_bytes_max and not (self._has_gap or self._jump_s()):
                 if self._queue:
                     await trio.sleep(WRITE_INTERVAL_S)
                 now = self._clock.now()
-                data = await self._encode_lines(self._lines())
+                data = await self._encode_lines(self._dequeue_lines())
                 if data:
                     await self._append(data)
-                self._written_wall = now.wall
-                if now.mono >= self._synced_mono + SYNC_INTERVAL_S:
-                    self._synced_mono = now.mono
-                    await trio.to_thread.run_sync(self._files.sync, abandon_on_cancel=True)
+                self._last_write_wall = now.wall
+                if now.mono >= self._last_sync_mono + SYNC_INTERVAL_S:
+                    self._last_sync_mono = now.mono
+                    await trio.to_thread.run_sync(self._file_writer.sync, abandon_on_cancel=True)
                 if not self._queue:
-                    self._not_empty = trio.Event()
+                    self._not_empty_event = trio.Event()
                     with trio.move_on_at(next_tick(_IDLE_POLL_S)):
-                        await self._not_empty.wait()
+                        await self._not_empty_event.wait()
         except trio.Cancelled:
             with trio.move_on_after(FINAL_FLUSH_S_MAX, shield=True):
-                await self._append(await self._encode_lines(self._lines()))
+                await self._append(await self._encode_lines(self._dequeue_lines()))
             raise
 
     def _jump_s(self) -> float:
@@ -225,33 +225,33 @@ class JournalRecorder:
         A jump requires a new file, because files are looked up by wall-clock time.
         """
         now = self._clock.now()
-        jumped_s = now.wall - now.mono - self._offset_s
-        return jumped_s if abs(jumped_s) >= CLOCK_JUMP_S_MIN else 0.0
+        clock_jump_s = now.wall - now.mono - self._wall_offset_s
+        return clock_jump_s if abs(clock_jump_s) >= CLOCK_JUMP_S_MIN else 0.0
 
     async def _append(self, data: bytes) -> None:
-        self._files.enqueue(data)
-        self._written += len(data)
-        await trio.to_thread.run_sync(self._files.flush, abandon_on_cancel=True)
+        self._file_writer.enqueue(data)
+        self._file_bytes += len(data)
+        await trio.to_thread.run_sync(self._file_writer.flush, abandon_on_cancel=True)
 
     async def _encode_lines(self, lines: Iterator[JournalLine]) -> bytes:
         """Encode lines, letting other tasks run every millisecond.
 
         Shielded from cancellation, so that the lines of one step stay together.
         """
-        parts: list[bytes] = []
+        chunks: list[bytes] = []
         with trio.CancelScope(shield=True):
             slice_end_mono = mono_s() + TIME_SLICE_S
             for line in lines:
-                parts += (to_bytes(line), b"\n")
+                chunks += (to_bytes(line), b"\n")
                 if mono_s() >= slice_end_mono:
                     await trio.lowlevel.checkpoint()
                     slice_end_mono = mono_s() + TIME_SLICE_S
-        return b"".join(parts)
+        return b"".join(chunks)
 
-    def _lines(self) -> Iterator[JournalLine]:
+    def _dequeue_lines(self) -> Iterator[JournalLine]:
         while self._queue:
             item = self._queue.popleft()
             if isinstance(item, LogEntry):
                 yield encode_log_entry(item, is_controller=False)
             else:
-                yield from self._step_encoder.lines(*item)
+                yield from self._step_encoder.encode(*item)

@@ -18,14 +18,14 @@ from dnslb.journal.codec.line_format import (
     CorruptionMarker,
     InputLine,
     LogEntryLine,
-    Output,
+    OutputLine,
     SnapshotEndLine,
     UnreadableLine,
     to_bytes,
 )
 from dnslb.journal.codec.output_codec import OutputWriter
 from dnslb.journal.files import file_number
-from dnslb.journal.reader import JournalFile, all_files, read_lines
+from dnslb.journal.reader import JournalFile, read_lines, readable_files
 from dnslb.model.dns.records import Plan
 
 _CACHED_PLANS_MAX = 10_000
@@ -50,27 +50,27 @@ class SkippedFile(NamedTuple):
 
 def replay(directory: Path) -> Iterator[ReplayedStep | SkippedFile]:
     """Replay a whole journal and yield the result of each step. Uses blocking file I/O."""
-    process: _ProcessReplay | None = None
-    for file in all_files(directory):
+    process_replay: _ProcessReplay | None = None
+    for file in readable_files(directory):
         if file.header.first:
-            process = _ProcessReplay()
-        elif process is None or not process.is_next_file(file):
-            process = None
+            process_replay = _ProcessReplay()
+        elif process_replay is None or not process_replay.is_next_file(file):
+            process_replay = None
             yield SkippedFile(
                 file.path,
                 "this file continues an earlier one that is missing, incomplete or unreadable",
             )
             continue
         try:
-            yield from process.replay_file(file)
+            yield from process_replay.replay_file(file)
         except UnreadableLine as error:
-            process = None
+            process_replay = None
             yield SkippedFile(file.path, str(error))
 
 
 def _is_decision(line: AnyLine) -> bool:
     """Return whether the line is controller output that a replay must reproduce."""
-    return isinstance(line, Output) and (not isinstance(line, LogEntryLine) or line.controller)
+    return isinstance(line, OutputLine) and (not isinstance(line, LogEntryLine) or line.controller)
 
 
 class _ProcessReplay:
@@ -88,7 +88,7 @@ class _ProcessReplay:
     def replay_file(self, file: JournalFile) -> Iterator[ReplayedStep]:
         """Replay the process's next file and yield each step's result. Raises `UnreadableLine`."""
         self._file_number = file_number(file.path)
-        reader = EventReader(lambda zone, id_: self._plans[zone, id_])
+        reader = EventReader(lambda zone, plan_id: self._plans[zone, plan_id])
         is_in_snapshot = not file.header.first
         pending_step: ReplayedStep | None = None
         for line in read_lines(file.path):

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 
 from dnslb.errors import InvalidValue
-from dnslb.model.fingerprint import record
+from dnslb.model.fingerprint import fingerprint_fields
 from dnslb.model.names import to_name
 
 CNAME = "CNAME"
@@ -60,4 +60,4 @@ class CnameCheck:
 
     def fingerprint(self) -> str:
         """Return the text that cluster digests hash; see `dnslb.model.fingerprint`."""
-        return record("CnameCheck", {"name": self.name, "target": self.target})
+        return fingerprint_fields("CnameCheck", {"name": self.name, "target": self.target})

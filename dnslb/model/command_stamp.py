@@ -45,15 +45,15 @@ def lease_id(token: FencingToken) -> str:
     return f"{token.term}-{token.nonce}"
 
 
-def earliest(first: Stamp | None, second: Stamp | None) -> Stamp | None:
-    """Combine two stamps of one command, of which ``first`` was made first."""
-    if first is None or second is None:
-        return first or second
-    if first.lease != second.lease:
+def earliest_stamp(first_stamp: Stamp | None, second_stamp: Stamp | None) -> Stamp | None:
+    """Combine two stamps of one command, of which ``first_stamp`` was made first."""
+    if first_stamp is None or second_stamp is None:
+        return first_stamp or second_stamp
+    if first_stamp.lease != second_stamp.lease:
         # A lower revision shows that the first stamp was made too late to order the command.
-        return second if second.revision < first.revision else first
+        return second_stamp if second_stamp.revision < first_stamp.revision else first_stamp
     revision, issued_us = (
-        min(first.revision, second.revision),
-        min(first.issued_us, second.issued_us),
+        min(first_stamp.revision, second_stamp.revision),
+        min(first_stamp.issued_us, second_stamp.issued_us),
     )
-    return Stamp(revision, first.lease, issued_us)
+    return Stamp(revision, first_stamp.lease, issued_us)

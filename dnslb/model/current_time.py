@@ -15,6 +15,6 @@ class Now(NamedTuple):
     wall: float
     """Unix time, used for display and for the expiry of overrides."""
 
-    def later(self, seconds: float) -> Now:
+    def advanced_by(self, seconds: float) -> Now:
         """Return this instant advanced by ``seconds`` on all three clocks."""
         return Now(self.mono + seconds, self.boot + seconds, self.wall + seconds)

@@ -5,8 +5,8 @@ a data format: it must not change for a configuration that a release accepts. It
 ``repr()`` because releases up to 0.3.0 hashed that, but the names in it are literals, which stay as
 they are when a class or field is renamed.
 
-A class takes part by defining ``fingerprint()`` with `record`. A new field goes last, and only if
-it differs from its default, so that configurations without it keep their digests.
+A class takes part by defining ``fingerprint()`` with `fingerprint_fields`. A new field goes last,
+and only if it differs from its default, so that configurations without it keep their digests.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Mapping
 
-_SCALARS = frozenset({str, bytes, int, float, bool, type(None)})
+_SCALAR_TYPES = frozenset({str, bytes, int, float, bool, type(None)})
 
 
 def fingerprint(value: object) -> str:
@@ -24,10 +24,10 @@ def fingerprint(value: object) -> str:
     Raises `TypeError` for anything else, including subclasses such as enums and named tuples, whose
     ``repr()`` contains Python names.
     """
-    if type(value) in _SCALARS:
+    if type(value) in _SCALAR_TYPES:
         return repr(value)
     if type(value) is tuple or type(value) is list:
-        if _SCALARS.issuperset(map(type, value)):
+        if _SCALAR_TYPES.issuperset(map(type, value)):
             # For scalars, repr() gives the same text as the general code below, several times
             # faster.
             return repr(value)
@@ -44,18 +44,18 @@ def fingerprint(value: object) -> str:
     return text
 
 
-def record(name: str, fields: Mapping[str, object]) -> str:
+def fingerprint_fields(name: str, fields: Mapping[str, object]) -> str:
     """Return the stable text of an object with the given fields.
 
     ``name``, the keys and their order are part of the data format and must not change.
     """
     items = [
-        f"{key}={value!r}" if type(value) in _SCALARS else f"{key}={fingerprint(value)}"
+        f"{key}={value!r}" if type(value) in _SCALAR_TYPES else f"{key}={fingerprint(value)}"
         for key, value in fields.items()
     ]
     return f"{name}({', '.join(items)})"
 
 
-def digest_of(value: object, size: int) -> bytes:
-    """Return a BLAKE2b digest of ``size`` bytes over the fingerprint of a value."""
-    return hashlib.blake2b(fingerprint(value).encode(), digest_size=size).digest()
+def digest_of(value: object, size_bytes: int) -> bytes:
+    """Return a BLAKE2b digest of ``size_bytes`` bytes over the fingerprint of a value."""
+    return hashlib.blake2b(fingerprint(value).encode(), digest_size=size_bytes).digest()

@@ -19,7 +19,7 @@ from typing import TypeVar
 from dnslb.errors import InvalidValue
 
 T = TypeVar("T")
-_LABEL = re.compile(r"[a-z0-9_]([a-z0-9_-]*[a-z0-9_])?")
+_LABEL_PATTERN = re.compile(r"[a-z0-9_]([a-z0-9_-]*[a-z0-9_])?")
 MARKER_LABEL = "_dnslb"
 
 
@@ -47,7 +47,7 @@ def to_name(text: str) -> str:
         if not label:
             problem = "contains two consecutive dots" if i else "starts with a dot"
             raise InvalidValue(f"{text!r} is not a valid DNS name: it {problem}")
-        if not _LABEL.fullmatch(label):
+        if not _LABEL_PATTERN.fullmatch(label):
             raise InvalidValue(f"{text!r} is not a valid DNS name: invalid label {label!r}")
     return name
 
@@ -96,16 +96,16 @@ def ancestors(name: str, zone: str) -> Iterator[str]:
         _, _, name = name.partition(".")
 
 
-def longest_zone(name: str, zones: Iterable[str]) -> str | None:
+def most_specific_zone(name: str, zones: Iterable[str]) -> str | None:
     """Return the most specific of ``zones`` that contains ``name``, or None."""
     return max((z for z in zones if is_within(name, z)), key=len, default=None)
 
 
-def lookup_by_zone(name: str, values: Mapping[str, T]) -> T | None:
-    """Look up the most specific zone of ``name`` in ``values``; the key "" is the default."""
-    while name and name not in values:
+def lookup_by_zone(name: str, values_by_zone: Mapping[str, T]) -> T | None:
+    """Look up the most specific zone of ``name`` in ``values_by_zone``; the key "" is the default."""
+    while name and name not in values_by_zone:
         name = name.partition(".")[2]
-    return values.get(name)
+    return values_by_zone.get(name)
 
 
 def marker_name(zone: str) -> str:

@@ -78,7 +78,7 @@ class Override:
     @property
     def target(self) -> str:
         """The published address or CNAME target that ``endpoint`` stands for, or else the site."""
-        return _address_in(self.endpoint)
+        return _subject_address(self.endpoint)
 
     @property
     def has_lost_check(self) -> bool:
@@ -101,7 +101,7 @@ class Override:
 
 
 @lru_cache(maxsize=32_768)
-def _address_in(subject: str) -> str:
+def _subject_address(subject: str) -> str:
     try:
         return Endpoint.from_id(subject).address if "://" in subject else subject
     except InvalidValue:
@@ -138,7 +138,7 @@ def covering_scopes(provider: str, *names: str | None) -> list[str]:
     The global scope comes first. It is followed by each of ``names``, in every spelling that an
     operator can use for it.
     """
-    return [ANY_SCOPE, *(one for name in names if name for one in name_spellings(name, provider))]
+    return [ANY_SCOPE, *(form for name in names if name for form in name_spellings(name, provider))]
 
 
 @dataclass(frozen=True, slots=True)
@@ -202,16 +202,16 @@ class CommandRecord(NamedTuple):
         return replace(state, history=(*history, self))
 
 
-def _with_overrides(state: OperatorState, new: dict[tuple[str, str], Override]) -> OperatorState:
+def _with_overrides(state: OperatorState, table: dict[tuple[str, str], Override]) -> OperatorState:
     """Replace the overrides, keeping `Override.covered` while any override of its command stays."""
     for old_override in state.overrides.values():
-        if old_override.covered and new.get(old_override.key) is not old_override:
+        if old_override.covered and table.get(old_override.key) is not old_override:
             command = (old_override.address, old_override.created_wall, old_override.kind)
-            siblings = [o for o in new.values() if (o.address, o.created_wall, o.kind) == command]
+            siblings = [o for o in table.values() if (o.address, o.created_wall, o.kind) == command]
             if siblings and not any(o.key == old_override.key or o.covered for o in siblings):
                 successor = min(siblings, key=lambda override: override.key)
-                new[successor.key] = replace(successor, covered=old_override.covered)
-    return replace(state, overrides=new)
+                table[successor.key] = replace(successor, covered=old_override.covered)
+    return replace(state, overrides=table)
 
 
 @dataclass(frozen=True, slots=True)

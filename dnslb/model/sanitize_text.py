@@ -9,7 +9,7 @@ EXCERPT_LENGTH_MAX = 80
 _SECRET_PATTERN = re.compile(r"[@=]|pass|secret|token|key|credential", re.IGNORECASE)
 
 
-def excerpt(response: str) -> str:
+def safe_excerpt(response: str) -> str:
     """Return the start of a server's response as one line; "" if it might contain a secret."""
     text = bounded_message(response)
     if _SECRET_PATTERN.search(text[: 2 * EXCERPT_LENGTH_MAX]):
@@ -22,14 +22,14 @@ def bounded_message(text: str) -> str:
     return truncate(single_line(text[: MESSAGE_LENGTH_MAX * 2]), MESSAGE_LENGTH_MAX)
 
 
-def printable(text: str) -> str:
+def to_printable(text: str) -> str:
     """Replace each unprintable character with a space."""
     return text if text.isprintable() else "".join(c if c.isprintable() else " " for c in text)
 
 
 def single_line(text: str) -> str:
     """Return the printable words of ``text``, separated by single spaces."""
-    return " ".join(printable(text).split())
+    return " ".join(to_printable(text).split())
 
 
 def truncate(text: str, length_max: int, ellipsis: str = "…") -> str:

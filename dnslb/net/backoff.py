@@ -21,23 +21,23 @@ class Backoff:
 
     def __post_init__(self) -> None:
         if not 0 < self.initial_s <= self.max_s:
-            raise ValueError(f"first_s must be above 0 and at most max_s, not {self.initial_s}")
+            raise ValueError(f"initial_s must be above 0 and at most max_s, not {self.initial_s}")
         if self.factor < 1:
             raise ValueError(f"factor must be at least 1, not {self.factor}")
         if not 0 <= self.jitter <= 1:
             raise ValueError(f"jitter must be between 0 and 1, not {self.jitter}")
 
-    def delay_s(self, attempt: int, fraction: float) -> float:
+    def delay_s(self, attempt: int, random_fraction: float) -> float:
         """Return the seconds to wait after failed attempt number ``attempt``, counted from 1.
 
-        ``fraction`` is a random number from 0 (shortest delay) to 1 (longest).
+        ``random_fraction`` is a random number from 0 (shortest delay) to 1 (longest).
         """
         if attempt < 1:
             raise ValueError(f"attempt must be at least 1, not {attempt}")
-        if not 0 <= fraction <= 1:
-            raise ValueError(f"fraction must be between 0 and 1, not {fraction}")
+        if not 0 <= random_fraction <= 1:
+            raise ValueError(f"fraction must be between 0 and 1, not {random_fraction}")
         try:
             full_delay_s = min(self.max_s, self.initial_s * self.factor ** (attempt - 1))
         except OverflowError:
             full_delay_s = self.max_s
-        return full_delay_s * (1 - self.jitter + self.jitter * fraction)
+        return full_delay_s * (1 - self.jitter + self.jitter * random_fraction)

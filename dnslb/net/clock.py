@@ -75,10 +75,10 @@ def next_tick(period_s: float) -> float:
     return math.floor(mono_s() / step_s + 1.000_001) * step_s
 
 
-def move_deadline(scope: trio.CancelScope, at: float, within_s: float = 0.000_1) -> None:
-    """Set the deadline of ``scope``, which is slow, unless it is already that close to ``at``."""
-    if abs(at - scope.deadline) > within_s:  # False if both are infinite.
-        scope.deadline = at
+def move_deadline(scope: trio.CancelScope, deadline: float, tolerance_s: float = 0.000_1) -> None:
+    """Set the deadline of ``scope``, which is slow, unless it is already that close to ``deadline``."""
+    if abs(deadline - scope.deadline) > tolerance_s:  # False if both are infinite.
+        scope.deadline = deadline
 
 
 def boot_s() -> float:
@@ -103,13 +103,13 @@ def monotonic_usec() -> int:
     return time.monotonic_ns() // 1000
 
 
-def wall_jump_s(before: Now, after: Now) -> float:
+def wall_jump_s(earlier_time: Now, later_time: Now) -> float:
     """Return how many seconds the wall clock jumped between two readings.
 
     Wall time is compared with boot time, so a suspend is not a jump. NTP slewing (at most 500 ppm)
     gives a small nonzero result, so compare it with a threshold.
     """
-    return (after.wall - before.wall) - (after.boot - before.boot)
+    return (later_time.wall - earlier_time.wall) - (later_time.boot - earlier_time.boot)
 
 
 IDLE_WAIT_S_MAX = 0.125
@@ -134,14 +134,14 @@ class StallDetector(trio.abc.Instrument):
         *,
         limit_s: float = 0.1,
         period_s: float = IDLE_WAIT_S_MAX,
-        read_s: Callable[[], float] = time.monotonic,
+        read_clock_s: Callable[[], float] = time.monotonic,
     ) -> None:
         if limit_s <= 0 or period_s <= 0:
             raise ValueError("limit_s and period_s must be above 0")
         self._on_stall = on_stall
         self._limit_s = limit_s
         self.period_s = period_s
-        self._read_s = read_s
+        self._read_clock_s = read_clock_s
         self._woke_at = math.inf
         self._due_at = math.inf
         self._late_s = 0.0
@@ -167,13 +167,13 @@ class StallDetector(trio.abc.Instrument):
 
     def before_io_wait(self, timeout: float) -> None:
         """Record how long the tasks ran; trio calls this just before it waits for I/O."""
-        now = self._read_s()
+        now = self._read_clock_s()
         self._late_s = max(self._late_s, now - self._woke_at)
         self._due_at = now + timeout
 
     def after_io_wait(self, timeout: float) -> None:
         """Check whether the wait overran; trio calls this after the wait, before any task runs."""
-        now = self._woke_at = self._read_s()
+        now = self._woke_at = self._read_clock_s()
         self._late_s = max(self._late_s, now - self._due_at)
         if self._late_s > self._limit_s:
             self._stall_detected.set()
@@ -188,19 +188,20 @@ class ChangeThrottle:
     exponentially.
     """
 
-    def __init__(self, first_s: float, max_s: float) -> None:
-        # Whether a change is waiting to be reported. The caller sets this, and `is_due` clears it.
+    def __init__(self, initial_s: float, max_s: float) -> None:
+        # Whether a change is waiting to be reported. The caller sets this, and `take_if_due` clears
+        # it.
         self.is_pending = False
-        self._initial_s = self._pause_s = first_s
+        self._initial_s = self._pause_s = initial_s
         self._max_s = max_s
         self._reported_mono = -math.inf
 
-    def is_due(self, mono: float) -> bool:
+    def take_if_due(self, now_mono: float) -> bool:
         """Return whether a pending change may be reported now, and if so mark it as reported."""
-        elapsed_s = mono - self._reported_mono
+        elapsed_s = now_mono - self._reported_mono
         if not self.is_pending or elapsed_s < self._pause_s:
             return False
-        self.is_pending, self._reported_mono = False, mono
+        self.is_pending, self._reported_mono = False, now_mono
         is_repeat = elapsed_s < 2 * self._pause_s
         self._pause_s = min(2 * self._pause_s, self._max_s) if is_repeat else self._initial_s
         return True

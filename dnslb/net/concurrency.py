@@ -11,14 +11,14 @@ T = TypeVar("T")
 R = TypeVar("R")
 
 
-async def gather(items: Iterable[T], call: Callable[[T], Awaitable[R]]) -> list[R]:
-    """Run ``call`` on all ``items`` concurrently, and return the results in their order."""
+async def gather(items: Iterable[T], function: Callable[[T], Awaitable[R]]) -> list[R]:
+    """Run ``function`` on all ``items`` concurrently, and return the results in their order."""
     results: dict[int, R] = {}
 
-    async def run(index: int, item: T) -> None:
-        results[index] = await call(item)
+    async def store_result(index: int, item: T) -> None:
+        results[index] = await function(item)
 
     async with trio.open_nursery() as nursery:
         for index, item in enumerate(items):
-            nursery.start_soon(run, index, item)
+            nursery.start_soon(store_result, index, item)
     return [results[index] for index in sorted(results)]

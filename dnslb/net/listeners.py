@@ -60,7 +60,7 @@ def join_address(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-async def open_tcp(
+async def open_tcp_listeners(
     port: int, host: str = LOOPBACK, *, backlog: int = 128
 ) -> list[trio.SocketListener]:
     """Listen on the same port at every address of ``host``, or on all interfaces if it is "".
@@ -122,7 +122,7 @@ def _open_listener(family: int, address: tuple[object, ...], backlog: int) -> tr
     return trio.SocketListener(trio.socket.from_stdlib_socket(sock))
 
 
-def _tcp_error(where: str, error: OSError | None) -> ListenError:
+def _tcp_error(address: str, error: OSError | None) -> ListenError:
     code = error.errno if error else errno.EADDRNOTAVAIL
     reason = {
         errno.EADDRINUSE: "the port is already in use by another process",
@@ -130,7 +130,7 @@ def _tcp_error(where: str, error: OSError | None) -> ListenError:
         errno.EAFNOSUPPORT: "this machine does not support that address family",
         errno.EACCES: "not permitted (a port below 1024 needs CAP_NET_BIND_SERVICE)",
     }.get(code or 0, error.strerror if error else None)
-    return ListenError(f"cannot listen on {where}: {reason}", in_use=code == errno.EADDRINUSE)
+    return ListenError(f"cannot listen on {address}: {reason}", in_use=code == errno.EADDRINUSE)
 
 
 class UnixListener(trio.abc.Listener[trio.SocketStream]):
@@ -151,12 +151,12 @@ class UnixListener(trio.abc.Listener[trio.SocketStream]):
             # Unlink before closing, while no other process can claim the path. Leave the file alone
             # if it has been replaced by hand.
             with contextlib.suppress(OSError):
-                if _inode(self.path) == self._inode:
+                if _device_and_inode(self.path) == self._inode:
                     self.path.unlink()
         await self._listener.aclose()
 
 
-async def open_unix(
+async def open_unix_listener(
     path: Path | str, *, group: str | int | None = None, backlog: int = 64
 ) -> UnixListener:
     """Listen on a Unix socket with mode 0600, or 0660 if a ``group`` name or id is given.
@@ -177,7 +177,7 @@ async def open_unix(
         # file behind.
         directory_fd = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
-            await _lock(directory_fd, path)
+            await _lock_directory(directory_fd, path)
             _remove_stale_socket(path)
             return _bind_unix(path, gid, backlog)
         finally:
@@ -232,13 +232,13 @@ def _grant_group_access(directory: Path, dir_stat: os.stat_result, gid: int) -> 
 
     A directory that contains anything but sockets, such as a home directory, is left unchanged.
     """
-    enters = stat.S_IXGRP if dir_stat.st_gid == gid else stat.S_IXOTH
-    if not dir_stat.st_mode & enters and all(entry.is_socket() for entry in directory.iterdir()):
+    exec_bit = stat.S_IXGRP if dir_stat.st_gid == gid else stat.S_IXOTH
+    if not dir_stat.st_mode & exec_bit and all(entry.is_socket() for entry in directory.iterdir()):
         os.chown(directory, -1, gid)
         directory.chmod(stat.S_IMODE(dir_stat.st_mode) | 0o050)
 
 
-async def _lock(directory_fd: int, path: Path) -> None:
+async def _lock_directory(directory_fd: int, path: Path) -> None:
     with trio.move_on_after(LOCK_WAIT_S):
         while True:
             try:
@@ -258,10 +258,10 @@ def _remove_stale_socket(path: Path) -> None:
         return
     if not stat.S_ISSOCK(mode):
         raise ListenError(f"cannot listen on {path}: the file exists and is not a socket")
-    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
-        probe.setblocking(False)
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe_socket:
+        probe_socket.setblocking(False)
         try:
-            probe.connect(os.fspath(path))
+            probe_socket.connect(os.fspath(path))
         except FileNotFoundError:
             return
         except ConnectionRefusedError:
@@ -279,7 +279,7 @@ def _bind_unix(path: Path, gid: int | None, backlog: int) -> UnixListener:
         # Changing the umask instead would affect other threads.
         os.fchmod(sock.fileno(), 0o600)
         sock.bind(os.fspath(path))
-        inode = _inode(path)
+        inode = _device_and_inode(path)
         try:
             if gid is not None:
                 os.chown(path, -1, gid)
@@ -294,7 +294,7 @@ def _bind_unix(path: Path, gid: int | None, backlog: int) -> UnixListener:
     return UnixListener(trio.socket.from_stdlib_socket(sock), path, inode)
 
 
-def _inode(path: Path) -> tuple[int, int]:
+def _device_and_inode(path: Path) -> tuple[int, int]:
     file_stat = path.lstat()
     return file_stat.st_dev, file_stat.st_ino
 
@@ -317,32 +317,32 @@ class ConnectionSlots:
         return sum(map(len, self._occupied_slots.values()))
 
     @contextmanager
-    def occupy(self, account: Hashable) -> Iterator[trio.CancelScope]:
+    def occupy(self, peer_key: Hashable) -> Iterator[trio.CancelScope]:
         """Occupy a slot. The yielded scope is cancelled if another connection needs the slot."""
-        self._evict_if_full(account)
+        self._evict_if_full(peer_key)
         scope = trio.CancelScope()
-        self._occupied_slots.setdefault(account, {})[scope] = None
+        self._occupied_slots.setdefault(peer_key, {})[scope] = None
         try:
             with scope:
                 yield scope
         finally:
-            del self._occupied_slots[account][scope]
-            if not self._occupied_slots[account]:
-                del self._occupied_slots[account]
+            del self._occupied_slots[peer_key][scope]
+            if not self._occupied_slots[peer_key]:
+                del self._occupied_slots[peer_key]
 
-    def clear(self) -> None:
+    def cancel_all(self) -> None:
         """Cancel every connection that occupies a slot."""
         for scopes in self._occupied_slots.values():
             for scope in scopes:
                 scope.cancel()
 
-    def _evict_if_full(self, account: Hashable) -> None:
-        account_slots = self._occupied_slots.get(account, {})
+    def _evict_if_full(self, peer_key: Hashable) -> None:
+        account_slots = self._occupied_slots.get(peer_key, {})
         if len(account_slots) >= self._per_account_max:
             _evict_oldest(account_slots)
         elif len(self) >= self._total_max:
             slot_counts = {key: len(scopes) for key, scopes in self._occupied_slots.items()}
-            slot_counts[account] = len(account_slots) + 1
+            slot_counts[peer_key] = len(account_slots) + 1
             largest_account = max(self._occupied_slots, key=slot_counts.__getitem__)
             _evict_oldest(self._occupied_slots[largest_account])
 
@@ -385,10 +385,10 @@ class PeerIdentity:
         """
         if self.credentials is not None:
             return self.credentials.uid
-        return _network(self.address[0]) if self.address else ""
+        return _limit_key_for_ip(self.address[0]) if self.address else ""
 
     @property
-    def owner(self) -> Hashable:
+    def owner_key(self) -> Hashable:
         """The peer's certificate names, regardless of its address, or `limit_key` if it has no
         certificate.
         """
@@ -402,7 +402,7 @@ class PeerIdentity:
         return f"{name!r} at {address_text}" if name else address_text
 
 
-def _network(host: str) -> str:
+def _limit_key_for_ip(host: str) -> str:
     if ":" not in host:
         return host
     address = IPv6Address(host.partition("%")[0])
@@ -411,7 +411,7 @@ def _network(host: str) -> str:
     return f"{IPv6Address(int(address) >> 64 << 64)}/64"
 
 
-def read_peer(stream: trio.abc.Stream) -> PeerIdentity:
+def read_peer_identity(stream: trio.abc.Stream) -> PeerIdentity:
     """Return the identity of a stream's peer, which is empty if the stream is not a socket.
 
     The certificate is available only after the handshake. Raises OSError if the peer has
@@ -419,7 +419,7 @@ def read_peer(stream: trio.abc.Stream) -> PeerIdentity:
     """
     certificate = None
     if isinstance(stream, trio.SSLStream):
-        if stream.server_side and _handshake_done(stream):
+        if stream.server_side and _is_handshake_done(stream):
             certificate = CertificateNames.from_peercert(stream.getpeercert())
         stream = stream.transport_stream
     if not isinstance(stream, trio.SocketStream):
@@ -434,7 +434,7 @@ def read_peer(stream: trio.abc.Stream) -> PeerIdentity:
     return PeerIdentity(address=(host, port), certificate=certificate)
 
 
-def _handshake_done(stream: trio.SSLStream[trio.abc.Stream]) -> bool:
+def _is_handshake_done(stream: trio.SSLStream[trio.abc.Stream]) -> bool:
     try:
         return stream.version() is not None
     except trio.NeedHandshakeError:

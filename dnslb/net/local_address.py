@@ -24,8 +24,8 @@ def is_local_address(address: str) -> bool:
         return True
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     try:
-        with socket.socket(family, socket.SOCK_DGRAM) as probe:
-            probe.connect((address, 53))
-            return bool(probe.getsockname()[0] == address)
+        with socket.socket(family, socket.SOCK_DGRAM) as probe_socket:
+            probe_socket.connect((address, 53))
+            return bool(probe_socket.getsockname()[0] == address)
     except OSError:
         return False

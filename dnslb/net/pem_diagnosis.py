@@ -7,23 +7,23 @@ import re
 _PEM_BOUNDARY = re.compile(rb"-----(BEGIN|END) ([A-Z0-9 ]+)-----")
 
 
-def describe_broken_block(content: bytes, *, one_line_is_enough: bool = False) -> str | None:
+def describe_broken_block(content: bytes, *, allow_inline_begin: bool = False) -> str | None:
     """Describe the first broken PEM block as ``line 12: ...``, or return None if all are intact.
 
-    Set ``one_line_is_enough`` if the consumer accepts a BEGIN marker in the middle of a line.
+    Set ``allow_inline_begin`` if the consumer accepts a BEGIN marker in the middle of a line.
     """
     open_block: tuple[int, str] | None = None
     for match in _PEM_BOUNDARY.finditer(content):
-        line, label = content.count(b"\n", 0, match.start()) + 1, match[2].decode().lower()
+        line_number, label = content.count(b"\n", 0, match.start()) + 1, match[2].decode().lower()
         if match[1] == b"END":
             open_block = None
             continue
         if open_block is not None:
             break
-        open_block = line, label
+        open_block = line_number, label
         starts_line = match.start() == 0 or content[match.start() - 1 : match.start()] in b"\r\n"
-        if not (starts_line or one_line_is_enough):
-            return f"line {line}: the {label} must begin on a new line"
+        if not (starts_line or allow_inline_begin):
+            return f"line {line_number}: the {label} must begin on a new line"
     return (
         None
         if open_block is None

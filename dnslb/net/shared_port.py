@@ -16,8 +16,8 @@ import trio
 
 from dnslb.net.clock import mono_s
 from dnslb.net.http.server_connection import OnRefused, RejectionReason
-from dnslb.net.http2_preface import PREFACE, peek_is_preface, read_first_bytes
-from dnslb.net.listeners import ConnectionSlots, PeerIdentity, read_peer
+from dnslb.net.http2_preface import HTTP2_PREFACE, peek_is_preface, read_first_bytes
+from dnslb.net.listeners import ConnectionSlots, PeerIdentity, read_peer_identity
 from dnslb.net.tls import accept_tls, describe_handshake_error
 
 HTTP_FIRST_BYTES = bytes(range(ord("A"), ord("Z") + 1))
@@ -30,8 +30,8 @@ _CLOSED_ERRORS = (trio.BrokenResourceError, trio.ClosedResourceError, OSError)
 class PortLimits:
     """Limits for connections whose protocol is not yet known."""
 
-    handshake_s: float = 5.0
-    first_byte_s: float = 5.0
+    handshake_timeout_s: float = 5.0
+    first_byte_timeout_s: float = 5.0
     undecided_max: int = 256
     undecided_per_peer_max: int = 64
     handshakes_per_s: float = 200.0
@@ -41,7 +41,7 @@ class PortLimits:
     """
 
 
-class Serve(Protocol):
+class StreamHandler(Protocol):
     """A callable that serves one connection and closes it, such as `HttpServer.serve_stream`.
 
     ``received`` holds the bytes already read from the stream. An exception from it stops the whole
@@ -56,17 +56,18 @@ class Serve(Protocol):
 class SharedPort:
     """Dispatches each connection to ``serve_http`` or ``serve_other`` by protocol; runs only once.
 
-    ``other_first_bytes`` lists the bytes with which the other protocol can start. ``tls`` returns
-    the current TLS context, which must require client certificates; None disables TLS.
+    ``other_first_bytes`` lists the bytes with which the other protocol can start.
+    ``get_tls_context`` returns the current TLS context, which must require client certificates;
+    None disables TLS.
     """
 
     def __init__(
         self,
         *,
-        serve_http: Serve,
-        serve_other: Serve,
+        serve_http: StreamHandler,
+        serve_other: StreamHandler,
         other_first_bytes: bytes = b"\0",
-        tls: Callable[[], ssl.SSLContext] | None = None,
+        get_tls_context: Callable[[], ssl.SSLContext] | None = None,
         limits: PortLimits = PortLimits(),
         on_refused: OnRefused = lambda kind, peer, sentence: None,
     ) -> None:
@@ -77,12 +78,12 @@ class SharedPort:
         self._serve_http = serve_http
         self._serve_other = serve_other
         self._other_first_bytes = other_first_bytes
-        self._tls = tls
+        self._get_tls_context = get_tls_context
         self._limits = limits
         self._on_refused = on_refused
-        self._closing = trio.Event()
+        self._shutdown_event = trio.Event()
         self._slots = ConnectionSlots(limits.undecided_max, limits.undecided_per_peer_max)
-        self._waiters: list[_Waiter] = []
+        self._waiters: list[_HandshakeWaiter] = []
         self._next_handshake_mono = 0.0
 
     @property
@@ -97,21 +98,21 @@ class SharedPort:
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
         """Serve until `shutdown`, then wait for the dispatched connections to end."""
-        async with trio.open_nursery() as connections, trio.open_nursery() as acceptors:
-            acceptors.start_soon(self._accept, listeners, connections)
+        async with trio.open_nursery() as handler_nursery, trio.open_nursery() as accept_nursery:
+            accept_nursery.start_soon(self._accept, listeners, handler_nursery)
             task_status.started()
-            await self._closing.wait()
-            acceptors.cancel_scope.cancel()
+            await self._shutdown_event.wait()
+            accept_nursery.cancel_scope.cancel()
 
     async def _accept(
-        self, listeners: Sequence[trio.abc.Listener[trio.abc.Stream]], connections: trio.Nursery
+        self, listeners: Sequence[trio.abc.Listener[trio.abc.Stream]], nursery: trio.Nursery
     ) -> None:
-        await trio.serve_listeners(self.serve_stream, list(listeners), handler_nursery=connections)
+        await trio.serve_listeners(self.serve_stream, list(listeners), handler_nursery=nursery)
 
     def shutdown(self) -> None:
         """Stop accepting connections, and close those whose protocol is not yet known."""
-        self._closing.set()
-        self._slots.clear()
+        self._shutdown_event.set()
+        self._slots.cancel_all()
 
     async def serve_stream(
         self, stream: trio.abc.Stream, *, peer: PeerIdentity | None = None
@@ -132,14 +133,14 @@ class SharedPort:
         self, stream: trio.abc.Stream, known_peer: PeerIdentity | None
     ) -> _DetectedProtocol | None:
         try:
-            peer = known_peer or read_peer(stream)
+            peer = known_peer or read_peer_identity(stream)
         except OSError:
             return None  # the client has already disconnected
         detection = None
         with self._slots.occupy(peer.limit_key) as scope:
-            if not self._closing.is_set():
+            if not self._shutdown_event.is_set():
                 detection = await self._detect_protocol(stream, peer)
-        if scope.cancelled_caught and not self._closing.is_set():
+        if scope.cancelled_caught and not self._shutdown_event.is_set():
             self._on_refused(
                 RejectionReason.EVICTED,
                 peer,
@@ -153,12 +154,12 @@ class SharedPort:
         self, stream: trio.abc.Stream, peer: PeerIdentity
     ) -> _DetectedProtocol | None:
         try:
-            if self._tls is not None:
-                tls_stream = await self._handshake(stream, self._tls(), peer)
+            if self._get_tls_context is not None:
+                tls_stream = await self._handshake(stream, self._get_tls_context(), peer)
                 if tls_stream is None:
                     return None
-                stream, peer = tls_stream, read_peer(tls_stream)
-            with trio.move_on_after(self._limits.first_byte_s) as timeout_scope:
+                stream, peer = tls_stream, read_peer_identity(tls_stream)
+            with trio.move_on_after(self._limits.first_byte_timeout_s) as timeout_scope:
                 first_bytes = await read_first_bytes(stream)
         except _CLOSED_ERRORS:
             return None
@@ -169,7 +170,7 @@ class SharedPort:
             return None
         if not first_bytes:
             return None  # The client closed without sending data, as a TCP health check does.
-        if first_bytes == PREFACE:
+        if first_bytes == HTTP2_PREFACE:
             self._on_refused(RejectionReason.HTTP2, peer, _NO_HTTP2_MESSAGE)
             return None
         first_byte = first_bytes[:1]
@@ -177,14 +178,14 @@ class SharedPort:
             return self._serve_http, stream, first_bytes, peer
         if first_byte in self._other_first_bytes:
             return self._serve_other, stream, first_bytes, peer
-        what = "TLS on a plaintext port" if first_byte == TLS_FIRST_BYTE else "an unknown protocol"
-        self._on_refused(RejectionReason.UNSUPPORTED, peer, f"the client uses {what}")
+        proto = "TLS on a plaintext port" if first_byte == TLS_FIRST_BYTE else "an unknown protocol"
+        self._on_refused(RejectionReason.UNSUPPORTED, peer, f"the client uses {proto}")
         return None
 
     async def _handshake(
         self, stream: trio.abc.Stream, context: ssl.SSLContext, peer: PeerIdentity
     ) -> trio.SSLStream[trio.abc.Stream] | None:
-        with trio.move_on_after(self._limits.handshake_s):
+        with trio.move_on_after(self._limits.handshake_timeout_s):
             await self._throttle_handshake()
             try:
                 if await peek_is_preface(stream):
@@ -206,29 +207,29 @@ class SharedPort:
 
         A flood evicts the oldest connections, so in FIFO order none would survive until its turn.
         """
-        waiter = _Waiter()
+        waiter = _HandshakeWaiter()
         self._waiters.append(waiter)
         try:
             while (
                 is_older := self._waiters[-1] is not waiter
             ) or mono_s() < self._next_handshake_mono:
                 if is_older:
-                    waiter.is_newest = trio.Event()
-                    await waiter.is_newest.wait()
+                    waiter.wakeup_event = trio.Event()
+                    await waiter.wakeup_event.wait()
                 else:
                     await trio.sleep_until(self._next_handshake_mono)
             self._next_handshake_mono = mono_s() + 1 / self._limits.handshakes_per_s
         finally:
             self._waiters.remove(waiter)
             if self._waiters:
-                self._waiters[-1].is_newest.set()
+                self._waiters[-1].wakeup_event.set()
 
 
-class _Waiter:
+class _HandshakeWaiter:
     """A connection waiting for its TLS handshake. Instances are compared by identity."""
 
     def __init__(self) -> None:
-        self.is_newest = trio.Event()
+        self.wakeup_event = trio.Event()
 
 
-_DetectedProtocol = tuple[Serve, trio.abc.Stream, bytes, PeerIdentity]
+_DetectedProtocol = tuple[StreamHandler, trio.abc.Stream, bytes, PeerIdentity]

@@ -27,8 +27,8 @@ log = logging.getLogger(__name__)
 
 ROLE_PREFIX = "urn:dnslb:role:"
 INSTANCE_PREFIX = "urn:dnslb:instance:"
-MEMBER = "member"
-AGENT = "agent"
+MEMBER_ROLE = "member"
+AGENT_ROLE = "agent"
 RELOAD_WAIT_S_MAX = 0.05
 """How long the event loop waits for the certificate files.
 
@@ -81,7 +81,7 @@ class CertificateNames:
         """
         return self._uri_suffixes(INSTANCE_PREFIX)
 
-    def why_not_member(self, instance_id: str) -> str | None:
+    def member_problem(self, instance_id: str) -> str | None:
         """Return why the certificate does not identify the member ``instance_id``, or None if it
         does.
 
@@ -89,26 +89,26 @@ class CertificateNames:
         instance.
         """
         peer = repr(self.common_name) if self.common_name else "an unnamed peer"
-        if MEMBER not in self.roles:
+        if MEMBER_ROLE not in self.roles:
             roles_text = f"role {', '.join(sorted(self.roles))}" if self.roles else "no role"
             return f"the certificate of {peer} has {roles_text}, but the role member is required"
         if instance_id not in self.member_ids:
             if not self.member_ids:
                 return f"the certificate of {peer} has no member id (expected {instance_id!r})"
-            ids = ", ".join(map(repr, sorted(self.member_ids)))
-            return f"the certificate is for member {ids}, not for {instance_id!r}"
+            ids_text = ", ".join(map(repr, sorted(self.member_ids)))
+            return f"the certificate is for member {ids_text}, not for {instance_id!r}"
         return None
 
-    def why_not_agent(self) -> str | None:
+    def agent_problem(self) -> str | None:
         """Return why the certificate is not valid for a health agent, or None if it is.
 
         Only dnslb's own CA issues roles, so a certificate without any is judged by its names alone.
         """
-        if not self.roles or AGENT in self.roles:
+        if not self.roles or AGENT_ROLE in self.roles:
             return None
-        peer = repr(self.common_name) if self.common_name else "an unnamed peer"
+        peer_name = repr(self.common_name) if self.common_name else "an unnamed peer"
         roles = ", ".join(sorted(self.roles))
-        return f"the certificate of {peer} has role {roles}, but the role agent is required"
+        return f"the certificate of {peer_name} has role {roles}, but the role agent is required"
 
     def _uri_suffixes(self, prefix: str) -> frozenset[str]:
         """Return the remainder of each URI that starts with ``prefix``.
@@ -147,7 +147,7 @@ def server_context(files: TlsFiles) -> ssl.SSLContext:
     context.verify_mode = ssl.CERT_REQUIRED
     context.num_tickets = 0
     context.options |= ssl.OP_NO_TICKET
-    return _load(context, files)
+    return _configure_context(context, files)
 
 
 def client_context(files: TlsFiles, ca_pem: str | None = None) -> ssl.SSLContext:
@@ -163,10 +163,10 @@ def client_context(files: TlsFiles, ca_pem: str | None = None) -> ssl.SSLContext
             raise TlsError("the CA certificates are corrupt") from error
     elif files.ca is None:
         _load_system_certs(context)
-    return _load(context, files)
+    return _configure_context(context, files)
 
 
-_SYSTEM_BUNDLES = (
+_SYSTEM_CA_BUNDLES = (
     "/etc/ssl/certs/ca-certificates.crt",  # Debian
     "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",  # Fedora
     "/etc/ssl/ca-bundle.pem",  # openSUSE
@@ -180,7 +180,7 @@ def _load_system_certs(context: ssl.SSLContext) -> None:
     bundles = [bundle] if (bundle := os.environ.get("CURL_CA_BUNDLE")) else []
     if not (trusts_any_ca(context) or {"SSL_CERT_FILE", "SSL_CERT_DIR"} & os.environ.keys()):
         # A Python built on another system, such as uv's, may have the wrong default paths.
-        bundles += _SYSTEM_BUNDLES
+        bundles += _SYSTEM_CA_BUNDLES
     for bundle in bundles:
         # Missing bundles are expected. If none loads, the caller reports that no CA is trusted.
         with contextlib.suppress(OSError):
@@ -210,7 +210,7 @@ def trust_as_curl_does(context: ssl.SSLContext) -> None:
     context.verify_flags &= ~ssl.VerifyFlags.VERIFY_X509_STRICT
 
 
-def _load(context: ssl.SSLContext, files: TlsFiles) -> ssl.SSLContext:
+def _configure_context(context: ssl.SSLContext, files: TlsFiles) -> ssl.SSLContext:
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     # Python 3.11.2 (Debian 12) sets this option, which makes truncated responses look complete.
     context.options &= ~ssl.OP_IGNORE_UNEXPECTED_EOF
@@ -291,8 +291,8 @@ def _check_pem(path: Path, pem_label: str) -> None:
         raise TlsError(f"{path}: contains no {pem_label.lower()}", file=path)
 
 
-_Signature = tuple[tuple[int, int, int] | None, ...]
-_ReloadResult = tuple[_Signature, ssl.SSLContext | TlsError | None]
+_FilesSignature = tuple[tuple[int, int, int] | None, ...]
+_ReloadResult = tuple[_FilesSignature, ssl.SSLContext | TlsError | None]
 """The result of checking the certificate files for changes: their metadata, and the new TLS context
 or the error from loading them. The second item is None if the files are unchanged.
 """
@@ -305,20 +305,20 @@ def _log_problem(error: TlsError) -> None:
 class ReloadingContext:
     """A TLS context that is rebuilt when its files change, so that renewal needs no restart.
 
-    ``build`` is `server_context` or `client_context`, and runs in a thread. If the first build
-    fails, the constructor raises `TlsError`. If a later one fails, the previous context stays in
-    use, `problem` holds the error, and ``on_problem`` is called once (by default, it logs).
+    ``build_context`` is `server_context` or `client_context`, and runs in a thread. If the first
+    build fails, the constructor raises `TlsError`. If a later one fails, the previous context stays
+    in use, `problem` holds the error, and ``on_problem`` is called once (by default, it logs).
     """
 
     def __init__(
         self,
         files: TlsFiles,
-        build: Callable[[TlsFiles], ssl.SSLContext],
+        build_context: Callable[[TlsFiles], ssl.SSLContext],
         *,
         on_problem: Callable[[TlsError], None] = _log_problem,
     ) -> None:
         self._files = files
-        self._build = build
+        self._build_context = build_context
         self._on_problem = on_problem
         self._seen_signature: object = None
         self._pending_reload: BackgroundCall[_ReloadResult] | None = None
@@ -382,15 +382,15 @@ class ReloadingContext:
 
     def _rebuild_if_changed(self) -> _ReloadResult:
         """Rebuild the context if the files changed. If they did not, this costs four stat calls."""
-        signature = self._signature()
+        signature = self._files_signature()
         if signature == self._seen_signature:
             return signature, None
         try:
-            return signature, self._build(self._files)
+            return signature, self._build_context(self._files)
         except TlsError as error:
             return signature, error
 
-    def _signature(self) -> _Signature:
+    def _files_signature(self) -> _FilesSignature:
         files = self._files
         return tuple(_file_signature(path) for path in (files.ca, files.cert, files.key, files.crl))
 
@@ -411,14 +411,14 @@ class TlsListener(trio.abc.Listener["trio.SSLStream[trio.SocketStream]"]):
     def __init__(
         self,
         listener: trio.abc.Listener[trio.SocketStream],
-        context: Callable[[], ssl.SSLContext],
+        get_context: Callable[[], ssl.SSLContext],
     ) -> None:
         self.transport_listener = listener
-        self._context = context
+        self._get_context = get_context
 
     async def accept(self) -> trio.SSLStream[trio.SocketStream]:
         stream = await self.transport_listener.accept()
-        return trio.SSLStream(stream, self._context(), server_side=True)
+        return trio.SSLStream(stream, self._get_context(), server_side=True)
 
     async def aclose(self) -> None:
         await self.transport_listener.aclose()
@@ -499,8 +499,8 @@ def describe_verify_error(error: ssl.SSLCertVerificationError) -> str:
 
 def _certificate_fault(error: ssl.SSLCertVerificationError) -> str | None:
     # Python reveals the name or address that it expected only in this message.
-    _, separator, expected = (error.verify_message or "").partition("certificate is not valid for ")
-    if separator and (name := expected.strip("'.")):
+    _, separator, raw_name = (error.verify_message or "").partition("certificate is not valid for ")
+    if separator and (name := raw_name.strip("'.")):
         return f"is not valid for {name}"
     return _CERTIFICATE_FAULTS.get(error.verify_code)
 
@@ -646,7 +646,7 @@ def read_own_certificate(files: TlsFiles, host: str) -> OwnCertificate:
     client = contexts[1].wrap_bio(to_client, to_server, server_hostname=host)
     try:
         for _ in range(HANDSHAKE_ROUNDS_MAX):
-            pending_sides = [side for side in (client, server) if not _handshake(side)]
+            pending_sides = [side for side in (client, server) if not _advance_handshake(side)]
             if not pending_sides:
                 break
     except ssl.SSLCertVerificationError as error:
@@ -666,7 +666,7 @@ def read_own_certificate(files: TlsFiles, host: str) -> OwnCertificate:
     )
 
 
-def _handshake(side: ssl.SSLObject) -> bool:
+def _advance_handshake(side: ssl.SSLObject) -> bool:
     """Advance one side of an in-memory handshake, and return whether that side has finished."""
     try:
         side.do_handshake()

@@ -65,10 +65,10 @@ class Watchable(Generic[T]):
 async def wait_first(*events: trio.Event) -> None:
     """Wait until at least one of the events is set."""
 
-    async def wait(event: trio.Event) -> None:
+    async def wait_then_cancel(event: trio.Event) -> None:
         await event.wait()
         nursery.cancel_scope.cancel()
 
     async with trio.open_nursery() as nursery:
         for event in events:
-            nursery.start_soon(wait, event)
+            nursery.start_soon(wait_then_cancel, event)

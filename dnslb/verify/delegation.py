@@ -35,7 +35,7 @@ from dnslb.verify.dns_query import (
     Records,
     to_answer,
 )
-from dnslb.verify.servers import QUERY_S_MAX, LookUp, resolve_addresses, resolve_name_servers
+from dnslb.verify.servers import QUERY_S_MAX, NameResolver, resolve_addresses, resolve_name_servers
 
 FIRST_S, INTERVAL_S = 60.0, 3600.0
 ZONE_S = 5.0
@@ -75,21 +75,21 @@ class DelegationChecker:
     def __init__(
         self,
         find_servers: FindServers,
-        published: PublishedRecords,
+        published_records: PublishedRecords,
         alerts: Alerts,
         clock: Clock,
         *,
         query: SendQuery = query,
-        name_servers: LookUp = resolve_name_servers,
-        addresses: LookUp = resolve_addresses,
+        name_servers: NameResolver = resolve_name_servers,
+        look_up_addresses: NameResolver = resolve_addresses,
     ) -> None:
         self._find_servers = find_servers
-        self._published = published
+        self._records = published_records
         self._alerts = alerts
         self._clock = clock
         self._query = query
         self._name_servers = name_servers
-        self._addresses = addresses
+        self._resolve_ips = look_up_addresses
         self._firing_alerts: set[tuple[Kind, str]] = set()
 
     async def run(self) -> None:
@@ -98,8 +98,8 @@ class DelegationChecker:
         while True:
             await trio.sleep(FIRST_S)
             zones: dict[str, Mapping[RRsetKey, tuple[str, ...]]] = {}
-            for name in self._published.names():
-                if (zone_records := self._published.records(name)) is not None and zone_records[1]:
+            for name in self._records.names():
+                if (zone_records := self._records.records(name)) is not None and zone_records[1]:
                     zones.setdefault(*zone_records)
             for kind, zone in [alert for alert in self._firing_alerts if alert[1] not in zones]:
                 self._set_alert(kind, zone, "", "")
@@ -116,7 +116,7 @@ class DelegationChecker:
     async def _check_zone(self, zone: str, records: Mapping[RRsetKey, tuple[str, ...]]) -> None:
         try:
             servers = [s for s in await self._find_servers(zone) if not is_loopback(s.address)]
-            referral = await self._referral(zone) if servers else None
+            referral = await self._fetch_referral(zone) if servers else None
             if referral is None:
                 return
             foreign_server = await self._find_foreign_server(referral, servers, records)
@@ -131,24 +131,24 @@ class DelegationChecker:
             f"fix the delegation of {zone} at the registrar, or point dnslb at the provider "
             "that serves it",
         )
-        ended = await self._find_expired_signatures(zone, servers) if referral.is_signed else ""
+        problem = await self._find_expired_signatures(zone, servers) if referral.is_signed else ""
         self._set_alert(
             SIGNATURES_EXPIRED,
             zone,
-            ended
-            and f"{ended}, so resolvers that validate DNSSEC cannot resolve any name in {zone}",
+            problem
+            and f"{problem}, so resolvers that validate DNSSEC cannot resolve any name in {zone}",
             f"re-sign {zone} on that server, or remove the DS record at the registrar",
         )
 
-    def _set_alert(self, kind: Kind, zone: str, sentence: str, step: str) -> None:
-        if sentence:
+    def _set_alert(self, kind: Kind, zone: str, message: str, next_step: str) -> None:
+        if message:
             self._firing_alerts.add((kind, zone))
-            self._alerts.put("warning", kind, zone, sentence, step)
+            self._alerts.put("warning", kind, zone, message, next_step)
         elif (kind, zone) in self._firing_alerts:
             self._firing_alerts.remove((kind, zone))
             self._alerts.clear(kind, zone)
 
-    async def _referral(self, zone: str) -> Referral | None:
+    async def _fetch_referral(self, zone: str) -> Referral | None:
         """Return the zone's delegation from the closest parent zone that has name servers.
 
         Return None if that parent does not delegate the zone or does not respond. Raises
@@ -173,7 +173,7 @@ class DelegationChecker:
         response.
         """
         for host in sorted(hosts)[:HOSTS_MAX]:
-            for address in (await self._addresses(host))[:1]:
+            for address in (await self._resolve_ips(host))[:1]:
                 if (response := await self._query(address, question)) is not None:
                     return host, response
         return "", None
@@ -192,12 +192,12 @@ class DelegationChecker:
         if any((server.name or "").lower() in referral.hosts for server in servers):
             return ""
         key = min(key for key, values in records.items() if values)
-        ours = set(records[key])
+        ips = set(records[key])
         if (
             key.rtype == "CNAME"
         ):  # The resolver follows a CNAME, and returns the target's addresses.
-            ours = {address for target in ours for address in await self._addresses(target[:-1])}
-        if not ours.isdisjoint(await self._addresses(key.name)):
+            ips = {address for target in ips for address in await self._resolve_ips(target[:-1])}
+        if not ips.isdisjoint(await self._resolve_ips(key.name)):
             return ""
         question = Question(*key)
         host, response = await self._first_response(referral.hosts, question)

@@ -36,7 +36,7 @@ from dnslb.net.dns.wire import (
     Signer,
     TsigRejected,
     decode_name,
-    query,
+    encode_query,
     sign,
 )
 from dnslb.net.listeners import join_address
@@ -51,13 +51,13 @@ class Records:
     values: tuple[str, ...] = ()
     """The addresses or the CNAME target, canonical and unordered; empty if there is no record."""
     ttl: int = 0
-    alias: str | None = None
+    cname: str | None = None
     """The CNAME target, if addresses were queried but the name is an alias."""
 
     def __str__(self) -> str:
         """Describe the answer, worded to follow the server's name in a message."""
-        if self.alias is not None:
-            return f"returns a CNAME to {self.alias}"
+        if self.cname is not None:
+            return f"returns a CNAME to {self.cname}"
         if not self.values:
             return "returns no records"
         value_list = join_limited(sorted(self.values), _VALUES_SHOWN_MAX, keep_dots=True)
@@ -102,13 +102,13 @@ def to_answer(question: Question, response: DnsResponse) -> Answer:
     """Extract the queried records from a response, or the reason why it is unusable."""
     if (failure := _failure_in(response)) is not None:
         return failure
-    if (alias := response.find(question.name, CNAME)) is not None:
-        target = decode_name(alias.rdatas[0])
+    if (cname_rrset := response.find_rrset(question.name, CNAME)) is not None:
+        target = decode_name(cname_rrset.rdatas[0])
         if question.rtype == "CNAME":
-            return Records((f"{target.lower()}.",), alias.ttl)
-        return Records(ttl=alias.ttl, alias=target)
+            return Records((f"{target.lower()}.",), cname_rrset.ttl)
+        return Records(ttl=cname_rrset.ttl, cname=target)
     rtype = {"A": A, "AAAA": AAAA}.get(question.rtype)
-    rrset = None if rtype is None else response.find(question.name, rtype)
+    rrset = None if rtype is None else response.find_rrset(question.name, rtype)
     if rrset is None:
         return Records()
     return Records(tuple(str(ipaddress.ip_address(rdata)) for rdata in rrset.rdatas), rrset.ttl)
@@ -118,7 +118,7 @@ def to_serial(question: Question, response: DnsResponse) -> int | QueryFailure:
     """Extract the zone's serial from an SOA response, or the reason why it is unusable."""
     if (failure := _failure_in(response)) is not None:
         return failure
-    soa_rrset = response.find(question.name, SOA)
+    soa_rrset = response.find_rrset(question.name, SOA)
     if soa_rrset is None:
         return QueryFailure("does not serve this zone (it returns no SOA record)", not_serving=True)
     # An SOA record ends with five 32-bit numbers, the first of which is the serial.
@@ -127,7 +127,7 @@ def to_serial(question: Question, response: DnsResponse) -> int | QueryFailure:
 
 def to_targets(question: Question, response: DnsResponse) -> tuple[str, ...]:
     """Return the host names in a response to an NS query."""
-    ns_rrset = response.find(question.name, NS)
+    ns_rrset = response.find_rrset(question.name, NS)
     return () if ns_rrset is None else tuple(map(decode_name, ns_rrset.rdatas))
 
 
@@ -164,23 +164,23 @@ class TsigKeyPolicy:
     """
 
     def __init__(self, key: Callable[[], Signer | None]) -> None:
-        self._key = key
+        self._get_key = key
         self._accepted_keys: dict[SocketAddress, Signer] = {}
         self._key_refused_until: dict[SocketAddress, tuple[Signer, float]] = {}
 
     @property
     def has_key(self) -> bool:
-        return self._key() is not None
+        return self._get_key() is not None
 
-    def key_for(self, socket_address: SocketAddress, *, owner: bool) -> Signer | None:
+    def key_for(self, socket_address: SocketAddress, *, owns_key: bool) -> Signer | None:
         """Return the TSIG key with which to sign a query to the server at ``socket_address``, or
         None to send it unsigned.
 
-        ``owner`` is true for the primary server, which the key belongs to and which always gets
+        ``owns_key`` is true for the primary server, which the key belongs to and which always gets
         signed queries.
         """
-        key = self._key()
-        if key is None or owner:
+        key = self._get_key()
+        if key is None or owns_key:
             return key
         refused_key, refused_until = self._key_refused_until.get(socket_address, (None, 0.0))
         return None if refused_key == key and mono_s() < refused_until else key
@@ -241,12 +241,12 @@ class DnsQueryClient:
     def __init__(self, key: Callable[[], Signer | None] = lambda: None) -> None:
         self._socket_limiter = trio.CapacityLimiter(SOCKETS_MAX)
         # Weak references, so that a server's limiter only exists while it is in use.
-        self._servers = WeakValueDictionary[tuple[str, int], trio.CapacityLimiter]()
-        self._keys = TsigKeyPolicy(key)
+        self._limiters = WeakValueDictionary[tuple[str, int], trio.CapacityLimiter]()
+        self._key_policy = TsigKeyPolicy(key)
 
     @property
     def has_key(self) -> bool:
-        return self._keys.has_key
+        return self._key_policy.has_key
 
     async def query(
         self, server: NameServer, question: Question, limit_s: float, *, signed: bool = True
@@ -266,10 +266,10 @@ class DnsQueryClient:
         ``signed=False`` omits the TSIG key.
         """
         socket_address = server.address, server.port
-        key = self._keys.key_for(socket_address, owner=server.has_key) if signed else None
-        limiter = self._servers.get(socket_address)
+        key = self._key_policy.key_for(socket_address, owns_key=server.has_key) if signed else None
+        limiter = self._limiters.get(socket_address)
         if limiter is None:
-            limiter = self._servers[socket_address] = trio.CapacityLimiter(SERVER_SOCKETS_MAX)
+            limiter = self._limiters[socket_address] = trio.CapacityLimiter(SERVER_SOCKETS_MAX)
         # Acquire the per-server socket limit before the global one, so that queries waiting for a
         # slow server do not hold global slots.
         async with limiter, self._socket_limiter:
@@ -280,10 +280,10 @@ class DnsQueryClient:
                     return await _exchange(server, question, None, limit_s)
             except trio.TooSlowError:
                 if signed:
-                    self._keys.record_timeout(socket_address, key)
+                    self._key_policy.record_timeout(socket_address, key)
                 return QueryFailure(f"does not respond within {limit_s:g} s")
-            except (OSError, trio.BrokenResourceError) as e:
-                return _to_query_failure(e)
+            except (OSError, trio.BrokenResourceError) as error:
+                return _to_query_failure(error)
 
     async def _query_with_key(
         self, server: NameServer, question: Question, key: Signer, timeout_s: float
@@ -294,14 +294,14 @@ class DnsQueryClient:
         socket_address = server.address, server.port
         try:
             reply = await _exchange(server, question, key, timeout_s)
-        except (NotSigned, TsigRejected) as e:
+        except (NotSigned, TsigRejected) as err:
             if server.has_key:
-                rejection = isinstance(e, TsigRejected) and f"rejects the TSIG key ({e.code})"
+                rejection = isinstance(err, TsigRejected) and f"rejects the TSIG key ({err.code})"
                 reason = rejection or "returns a response that is not signed with the TSIG key"
                 return QueryFailure(reason, rcode=KEY_REFUSED, not_serving=not rejection)
-            self._keys.record_refused(socket_address, key)
+            self._key_policy.record_refused(socket_address, key)
         else:
-            self._keys.record_accepted(socket_address, key)
+            self._key_policy.record_accepted(socket_address, key)
             if server.has_key or (isinstance(reply, DnsResponse) and is_authoritative(reply)):
                 return reply
         return await _exchange(server, question, None, timeout_s)
@@ -319,8 +319,8 @@ async def _exchange(
     """Send a query over UDP, and over TCP if truncated. Raises `NotSigned` or `TsigRejected`."""
     name, rtype, rclass, dnssec = question
     message_id = secrets.randbits(16)
-    wire = query(name, rtype, message_id, rclass, edns=True, dnssec=dnssec)
-    request = sign(wire, key, wall_s())
+    query_bytes = encode_query(name, rtype, message_id, rclass, edns=True, dnssec_ok=dnssec)
+    request = sign(query_bytes, key, wall_s())
     reply = await query_udp(server.address, server.port, request)
     if not reply.flags & TRUNCATED:
         return reply
@@ -333,8 +333,8 @@ async def _exchange(
             raise
         except BadMessage:
             return QueryFailure("returns an invalid response over TCP", not_serving=True)
-        except (OSError, trio.BrokenResourceError) as e:
-            detail = f" ({_to_query_failure(e)})"
+        except (OSError, trio.BrokenResourceError) as error:
+            detail = f" ({_to_query_failure(error)})"
     return QueryFailure(
         f"sends a truncated UDP response and does not respond over TCP{detail}", rcode=TCP_FAILED
     )
@@ -343,13 +343,13 @@ async def _exchange(
 def _to_query_failure(error: BaseException) -> QueryFailure:
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
-    code = error.errno if isinstance(error, OSError) else None
+    error_code = error.errno if isinstance(error, OSError) else None
     cause = error.__cause__
-    if code is None and cause is not None:
+    if error_code is None and cause is not None:
         return _to_query_failure(cause)
-    if code is None:
+    if error_code is None:
         return QueryFailure("closes the connection")
-    reason = os.strerror(code).lower()
-    if code in _UNREACHABLE_ERRNOS:
+    reason = os.strerror(error_code).lower()
+    if error_code in _UNREACHABLE_ERRNOS:
         return QueryFailure(f"cannot be reached from here ({reason})", is_unreachable=True)
     return QueryFailure(f"does not respond ({reason})")

@@ -13,7 +13,7 @@ import trio
 
 from dnslb.api.alert_kinds import Kind
 from dnslb.errors import NameServersUnknown
-from dnslb.net.dns.wire import HTTPS, QUESTION_STRUCT, name_end
+from dnslb.net.dns.wire import HTTPS, QUESTION_STRUCT, name_end_offset
 from dnslb.ports import Alerts, PublishedRecords
 from dnslb.verify.delegation import FindServers
 from dnslb.verify.dns_query import DnsQueryClient, QueryFailure, Question
@@ -35,11 +35,11 @@ class HttpsHintChecker:
     """
 
     def __init__(
-        self, find: FindServers, client: DnsQueryClient, published: PublishedRecords, alerts: Alerts
+        self, find: FindServers, client: DnsQueryClient, records: PublishedRecords, alerts: Alerts
     ) -> None:
         self._find_servers = find
         self._client = client
-        self._published = published
+        self._published_records = records
         self._alerts = alerts
         self._alerted_names: set[str] = set()
 
@@ -51,11 +51,11 @@ class HttpsHintChecker:
         """
         while True:
             await trio.sleep(INTERVAL_S)
-            down_by_name = self._published.withdrawn_as_down()
+            down_by_name = self._published_records.withdrawn_as_down()
             for name in self._alerted_names - down_by_name.keys():
                 self._set_alert(name, set())
             for name, addresses in down_by_name.items():
-                zone_records = self._published.records(name)
+                zone_records = self._published_records.records(name)
                 if (
                     zone_records is not None
                     and (hints := await self._query_hints(zone_records[0], name)) is not None
@@ -74,7 +74,7 @@ class HttpsHintChecker:
         for server in servers:
             response = await self._client.exchange(server, Question(name, "HTTPS"), QUERY_S_MAX)
             if not isinstance(response, QueryFailure):
-                rrs = response.find(name, HTTPS)
+                rrs = response.find_rrset(name, HTTPS)
                 return {hint for rdata in (rrs.rdatas if rrs else ()) for hint in hinted_ips(rdata)}
         return None
 
@@ -101,12 +101,12 @@ def hinted_ips(rdata: bytes) -> Iterator[str]:
     The data consists of a priority, a target name, and then key-value parameters.
     """
     try:
-        offset = name_end(rdata, 2)
+        offset = name_end_offset(rdata, 2)
     except IndexError:
         return
     while offset + 4 <= len(rdata):
-        key, size = QUESTION_STRUCT.unpack_from(rdata, offset)
+        param_key, size = QUESTION_STRUCT.unpack_from(rdata, offset)
         value, offset = rdata[offset + 4 : offset + 4 + size], offset + 4 + size
-        if (length := _HINT_ADDRESS_BYTES.get(key)) is not None:
-            for start in range(0, len(value) - length + 1, length):
-                yield str(ipaddress.ip_address(value[start : start + length]))
+        if (address_size := _HINT_ADDRESS_BYTES.get(param_key)) is not None:
+            for start in range(0, len(value) - address_size + 1, address_size):
+                yield str(ipaddress.ip_address(value[start : start + address_size]))

@@ -52,7 +52,7 @@ class PeriodicChecker:
         self,
         watcher: PropagationWatcher,
         client: DnsQueryClient,
-        published: PublishedRecords,
+        published_records: PublishedRecords,
         clock: Clock,
         *,
         is_quick: bool = False,
@@ -64,7 +64,7 @@ class PeriodicChecker:
         )
         self._watcher = watcher
         self._client = client
-        self._published = published
+        self._published_records = published_records
         self._clock = clock
         self._suspect_rrsets: dict[str, dict[RRsetKey, ExpectedRRset]] = {}
 
@@ -75,7 +75,7 @@ class PeriodicChecker:
             while True:
                 # A round of all names can take hours, so these few have their own.
                 end_mono = self._clock.now().mono + WITHDRAWN_CHECK_INTERVAL_S
-                for name in self._published.watched_names():
+                for name in self._published_records.watched_names():
                     nursery.start_soon(self._check_when_settled, name)
                     await trio.sleep(QUICK_NAME_S_MIN)
                 await trio.sleep_until(end_mono)
@@ -83,14 +83,14 @@ class PeriodicChecker:
     async def _check_when_settled(self, name: str) -> None:
         """Query a name once its zone has no change under way, or leave it to the next round."""
         for _ in range(int(WITHDRAWN_CHECK_INTERVAL_S / POLL_INTERVAL_S)):
-            if self._published.records(name) is not None:
+            if self._published_records.records(name) is not None:
                 await self._check_name(name)
                 return
             await trio.sleep_until(next_tick(POLL_INTERVAL_S))
 
     async def _check_all_names(self) -> None:
         while True:
-            names = self._published.names()
+            names = self._published_records.names()
             if not names:
                 await self._pause(POLL_INTERVAL_S)
                 continue
@@ -116,22 +116,22 @@ class PeriodicChecker:
         changed those records.
         """
         open_ = self._watcher.suspects_in(zone)
-        self._suspect_rrsets[zone] = remaining = {k: e for k, e in suspects.items() if k in open_}
-        gone = {key for key, entry in remaining.items() if self._expected(zone, key) != entry.rrset}
-        for key in gone:
-            del remaining[key]
-        if gone:
-            self._watcher.set_suspects_nowait(zone, remaining)
-        if not remaining:
+        self._suspect_rrsets[zone] = rrsets = {k: e for k, e in suspects.items() if k in open_}
+        keys = {key for key, entry in rrsets.items() if self._expected(zone, key) != entry.rrset}
+        for key in keys:
+            del rrsets[key]
+        if keys:
+            self._watcher.set_suspects_nowait(zone, rrsets)
+        if not rrsets:
             del self._suspect_rrsets[zone]
 
     def _expected(self, zone: str, key: RRsetKey) -> RRset | None:
-        entry = self._published.records(key.name)
+        entry = self._published_records.records(key.name)
         values = entry[1].get(key) if entry is not None and entry[0] == zone else None
         return None if values is None else RRset(key, TTL_MAX, values)
 
     async def _check_name(self, name: str) -> None:
-        zone_records = self._published.records(name)
+        zone_records = self._published_records.records(name)
         if zone_records is None:
             return
         zone, records = zone_records
@@ -151,15 +151,15 @@ class PeriodicChecker:
             for server in servers:
                 for key in records:
                     nursery.start_soon(query, server, key)
-        if mismatched_keys and self._published.records(name) == zone_records:
+        if mismatched_keys and self._published_records.records(name) == zone_records:
             now, suspects = self._clock.now(), self._suspect_rrsets.setdefault(zone, {})
             for key in mismatched_keys - suspects.keys():
                 rrset = RRset(key, TTL_MAX, records[key])
                 suspects[key] = ExpectedRRset(key, rrset, None, now.mono, now.wall)
             self._watcher.set_suspects_nowait(zone, suspects)
             self._throttles[zone].is_pending = True
-            if self._throttles[zone].is_due(now.mono):
-                self._published.report_mismatch(zone)
+            if self._throttles[zone].take_if_due(now.mono):
+                self._published_records.report_mismatch(zone)
 
     async def _serves_expected(
         self, zone: str, server: NameServer, key: RRsetKey, values: tuple[str, ...]
@@ -172,7 +172,7 @@ class PeriodicChecker:
         answer = await self._client.query(server, Question(*key), QUERY_S_MAX)
         if isinstance(answer, QueryFailure):
             return answer.is_unreachable or not self._watcher.must_serve_zone(zone, server)
-        return answer.alias is None and frozenset(answer.values) == frozenset(values)
+        return answer.cname is None and frozenset(answer.values) == frozenset(values)
 
 
 class DnsVerifier:

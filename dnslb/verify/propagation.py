@@ -139,36 +139,36 @@ class ServerWatch:
         self._last_mismatch = Mismatch("has not been queried yet")
         self._is_other_view = False
         self._serials: SerialComparison | None = None
-        self._is_older = False
+        self._has_older_serial = False
 
     def expect(
         self,
-        new: Mapping[RRsetKey, ExpectedRRset],
+        rrsets: Mapping[RRsetKey, ExpectedRRset],
         gone: set[RRsetKey],
         suspects: Collection[RRsetKey] = (),
     ) -> None:
-        """Start polling for the records in ``new``, and stop for those in ``gone``.
+        """Start polling for the records in ``rrsets``, and stop for those in ``gone``.
 
         New records are queried first, since the server may already have them. ``suspects`` are
         records for which a periodic check got an unexpected response. They are queried even on the
         server that the zone was read from.
         """
         if self._was_read:
-            gone = gone | {k for k, e in new.items() if e.plan_id is None and k not in suspects}
-            new = {key: expected for key, expected in new.items() if key not in gone}
+            gone = gone | {k for k, e in rrsets.items() if e.plan_id is None and k not in suspects}
+            rrsets = {key: expectation for key, expectation in rrsets.items() if key not in gone}
         for key in gone:
             self._forget(key)
-        if new:
-            for key in new.keys() & self.missing.keys():
+        if rrsets:
+            for key in rrsets.keys() & self.missing.keys():
                 old_versions = self._replaced_versions.setdefault(key, [])
                 if len(old_versions) < REPLACED_VERSIONS_MAX:
                     old_versions.append(self.missing[key])
-            still_missing = {k: e for k, e in self.missing.items() if k not in new}
-            self.missing = {**new, **still_missing}
+            still_missing = {k: e for k, e in self.missing.items() if k not in rrsets}
+            self.missing = {**rrsets, **still_missing}
             # An outdated response stays known until its record's next turn, unless it now matches.
-            for key in new.keys() & self._mismatches.keys():
+            for key in rrsets.keys() & self._mismatches.keys():
                 answer = self._mismatches[key].answer
-                if isinstance(answer, Records) and new[key].is_met_by(answer.values, answer.ttl):
+                if isinstance(answer, Records) and rrsets[key].is_met_by(answer.values, answer.ttl):
                     del self._mismatches[key]
             self.attempt = 0
             self.route_failure = None
@@ -184,16 +184,16 @@ class ServerWatch:
 
         Returns whether all responses were as expected. At most `BATCHES_MAX` batches are sent.
         """
-        size, has_mismatch = 1, False
+        batch_size, has_mismatch = 1, False
         for _ in range(BATCHES_MAX):
-            batch = list(islice(self.missing.values(), size))
+            batch = list(islice(self.missing.values(), batch_size))
             if not batch or has_mismatch:
                 break
             answers = await self._query_all(batch)
             matches = [self._apply_answer(*pair) for pair in zip(batch, answers, strict=True)]
             has_mismatch = not all(matches)
-            size = BATCH_MAX
-            if self.missing and all(expected.plan_id is None for expected in batch):
+            batch_size = BATCH_MAX
+            if self.missing and all(expectation.plan_id is None for expectation in batch):
                 with trio.move_on_after(BATCH_PAUSE_S):
                     await self.wakeup.wait()
         self.attempt = self.attempt + 1 if has_mismatch else 0
@@ -211,20 +211,20 @@ class ServerWatch:
             for pair in zip(batch, await self._query_all(batch), strict=True):
                 self._apply_answer(*pair)
 
-    def _apply_answer(self, expected: ExpectedRRset, answer: Answer) -> bool:
-        """Record the server's response to a query for the RRset ``expected``.
+    def _apply_answer(self, expected_rrset: ExpectedRRset, answer: Answer) -> bool:
+        """Record the server's response to a query for the RRset ``expected_rrset``.
 
         Returns True if the response matches, or if it is irrelevant because the expected records
         changed while the query was in flight.
         """
-        key = expected.key
+        key = expected_rrset.key
         self.route_failure = None
         if isinstance(answer, Records):
             self._serves_zone[self.server] = True
-        if self.missing.get(key) is not expected:
+        if self.missing.get(key) is not expected_rrset:
             return True
-        if isinstance(answer, Records) and not answer.alias:
-            if expected.is_met_by(answer.values, answer.ttl):
+        if isinstance(answer, Records) and not answer.cname:
+            if expected_rrset.is_met_by(answer.values, answer.ttl):
                 self._forget(key)
                 return True
             self._note_progress(key, answer)
@@ -268,10 +268,10 @@ class ServerWatch:
             return [await self._query(batch[0])]
         return await gather(batch, self._query)
 
-    async def _query(self, expected: ExpectedRRset) -> Answer:
-        name, rtype = expected.key
+    async def _query(self, expected_rrset: ExpectedRRset) -> Answer:
+        name, rtype = expected_rrset.key
         answer = await self._query_with_timeout(name, rtype)
-        if expected.rrset is None and isinstance(answer, Records) and answer.values:
+        if expected_rrset.rrset is None and isinstance(answer, Records) and answer.values:
             return await self._without_wildcard(answer, name, rtype)
         return answer
 
@@ -284,8 +284,8 @@ class ServerWatch:
         """
         while name != self._zone and "." in name:
             name = name.partition(".")[2]
-            above = await self._query_with_timeout(f"*.{name}", rtype)
-            if isinstance(above, Records) and frozenset(above.values) == frozenset(answer.values):
+            reply = await self._query_with_timeout(f"*.{name}", rtype)
+            if isinstance(reply, Records) and frozenset(reply.values) == frozenset(answer.values):
                 return Records()
         return answer
 
@@ -295,14 +295,14 @@ class ServerWatch:
         if isinstance(answer, QueryFailure) and answer.rcode == "SERVFAIL" and self.server.detected:
             # Distinguish a broken zone from an offline resolver by querying a name that never
             # exists (RFC 6761). An offline resolver returns SERVFAIL for that name too.
-            other = await self._client.query(self.server, Question("invalid", "A"), timeout_s)
-            if isinstance(other, QueryFailure) and other.rcode == answer.rcode:
+            probe_reply = await self._client.query(self.server, Question("invalid", "A"), timeout_s)
+            if isinstance(probe_reply, QueryFailure) and probe_reply.rcode == answer.rcode:
                 return QueryFailure(
                     "returns SERVFAIL for all queries", is_unreachable=True, not_serving=True
                 )
         return answer
 
-    async def serial(self) -> int | None:
+    async def query_serial(self) -> int | None:
         """Return the zone serial that this server serves, or None without an authoritative
         response.
         """
@@ -315,7 +315,7 @@ class ServerWatch:
         """Diagnose an overdue record: check whether the server shows another view, or else compare
         serials.
         """
-        self._is_other_view, self._serials, self._is_older = False, None, False
+        self._is_other_view, self._serials, self._has_older_serial = False, None, False
         if not self.missing or not self._mismatches or not self._is_overdue(now_mono, timeout_s):
             return
         key = min(self._mismatches)
@@ -323,8 +323,8 @@ class ServerWatch:
         if not isinstance(answer, Records):
             return
         self._is_other_view = await zone.views.is_explained_by_view(self.server, expected, answer)
-        if not self._is_other_view and (serial := await self.serial()) is not None:
-            self._is_older = zone.had_serial(serial)
+        if not self._is_other_view and (serial := await self.query_serial()) is not None:
+            self._has_older_serial = zone.had_serial(serial)
             if (newest_serial := await zone.newest_serial(self)) is not None:
                 self._serials = SerialComparison(serial, *newest_serial)
 
@@ -344,7 +344,7 @@ class ServerWatch:
         """
         if self.route_failure is not None and self.server.detected:
             return DETECTED_SERVER_POLL_S
-        newest_mono = max(expected.applied_mono for expected in self.missing.values())
+        newest_mono = max(expected_rrset.applied_mono for expected_rrset in self.missing.values())
         if now_mono - newest_mono >= timeout_s:
             return max(min(SLOW_POLL_S, timeout_s), _POLL_BACKOFF.max_s)
         return _POLL_BACKOFF.delay_s(max(self.attempt, 1), jitter)
@@ -363,7 +363,7 @@ class ServerWatch:
         If not, it may serve an unrelated zone of the same name, such as an internal view, and its
         different responses are no fault.
         """
-        if self._last_mismatch.is_unanswered or self._is_older:
+        if self._last_mismatch.is_unanswered or self._has_older_serial:
             return True
         answers = self.served_values()
         return any(
@@ -384,8 +384,8 @@ class ServerWatch:
         if not self.missing or not self._mismatches or self.route_failure is not None:
             return None
         oldest_rrset = self._oldest_missing()
-        oldest_s = now_mono - oldest_rrset.applied_mono
-        if oldest_s < REPORT_AFTER_S:
+        lag_s = now_mono - oldest_rrset.applied_mono
+        if lag_s < REPORT_AFTER_S:
             return None
         # Describe the unexpected response for the alphabetically first RRset, so that the alert
         # text does not keep changing. If the server has since started or stopped responding,
@@ -400,10 +400,10 @@ class ServerWatch:
             names=tuple(str(key) for key in heapq.nsmallest(NAMES_REPORTED_MAX, self.missing)),
             count=len(self.missing),
             since_wall=oldest_rrset.applied_wall,
-            overdue=oldest_s >= timeout_s,
+            overdue=lag_s >= timeout_s,
             other_view=self._is_other_view and not mismatch.is_unanswered,
             serials=None if mismatch.is_unanswered else self._serials,
-            is_fault=not self.server.detected or (oldest_s >= reload_s and self._has_our_zone()),
+            is_fault=not self.server.detected or (lag_s >= reload_s and self._has_our_zone()),
             is_here=self.is_local and not is_new_here,
             rcode=mismatch.answer.rcode if isinstance(mismatch.answer, QueryFailure) else "",
         )
@@ -444,15 +444,15 @@ class PropagationWatcher:
         self.file_serials = file_serials
         self.reload_s = max(timeout_s, reload_s)
         self._serves_zone: dict[str, dict[NameServer, bool]] = {}
-        self._zones: dict[str, ZoneWatch] = {}
+        self._watches_by_zone: dict[str, ZoneWatch] = {}
         self._zone_servers: dict[str, tuple[ZoneServers, float]] = {}
-        self.views = SplitViewDetector(finder, client)
+        self.view_detector = SplitViewDetector(finder, client)
         self._nursery: trio.Nursery | None = None
         self._send_report: OnReport | None = None
 
     def expect_nowait(self, zone: str, expected: Mapping[RRsetKey, ExpectedRRset]) -> None:
         """Replace the records expected in a zone; see `dnslb.ports.Verifier.expect_nowait`."""
-        if (watch := self._zone(zone, is_new=bool(expected))) is not None:
+        if (watch := self._zone(zone, should_create=bool(expected))) is not None:
             watch.expect(expected)
             if not expected:
                 watch.reset_last_report()
@@ -461,14 +461,14 @@ class PropagationWatcher:
         """Set the records that must be queried again because a name server may have stopped serving
         them.
         """
-        if (watch := self._zone(zone, is_new=bool(suspects))) is not None:
+        if (watch := self._zone(zone, should_create=bool(suspects))) is not None:
             watch.set_suspects(suspects)
 
     def suspects_in(self, zone: str) -> Collection[RRsetKey]:
         """Return the records passed to `set_suspects_nowait` that at least one name server still
         fails to serve.
         """
-        watch = self._zones.get(zone)
+        watch = self._watches_by_zone.get(zone)
         return () if watch is None else watch.suspect_rrsets.keys()
 
     def must_serve_zone(self, zone: str, server: NameServer) -> bool:
@@ -478,10 +478,10 @@ class PropagationWatcher:
         """
         return not server.detected or self._serves_zone.get(zone, {}).get(server, False)
 
-    def _zone(self, zone: str, *, is_new: bool) -> ZoneWatch | None:
-        watch = self._zones.get(zone)
-        if watch is None and is_new:
-            watch = self._zones[zone] = ZoneWatch(zone, self)
+    def _zone(self, zone: str, *, should_create: bool) -> ZoneWatch | None:
+        watch = self._watches_by_zone.get(zone)
+        if watch is None and should_create:
+            watch = self._watches_by_zone[zone] = ZoneWatch(zone, self)
             if self._nursery is not None:
                 self._nursery.start_soon(self._run_zone, watch)
         return watch
@@ -490,7 +490,7 @@ class PropagationWatcher:
         self._send_report = on_report
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
-            for watch in self._zones.values():
+            for watch in self._watches_by_zone.values():
                 nursery.start_soon(self._run_zone, watch)
             await trio.sleep_forever()
 
@@ -498,7 +498,7 @@ class PropagationWatcher:
         await watch.run()
         # The zone's watch has nothing left to verify, and no other task has run since it checked.
         # Deleting the watch therefore loses no records; later records get a new watch.
-        del self._zones[watch.zone]
+        del self._watches_by_zone[watch.zone]
 
     # ------------------------------------------------------------------- for the zones' watches
 
@@ -554,7 +554,7 @@ class ZoneWatch:
         self._last_report = VerificationReport(zone)
         self._reported_mono = float("-inf")
         self._done_event = trio.Event()
-        self.views = watcher.views
+        self.views = watcher.view_detector
 
     def had_serial(self, serial: int) -> bool:
         """Return whether the SOA serial lies between the first and the newest serial seen in the
@@ -579,7 +579,7 @@ class ZoneWatch:
         for watch in current_servers:
             if watch.server.address == lagging_server.server.address:
                 continue
-            if (serial := await watch.serial()) is not None:
+            if (serial := await watch.query_serial()) is not None:
                 return serial, str(watch.server)
         return None
 
@@ -613,8 +613,8 @@ class ZoneWatch:
         removed_keys = self._expected.keys() - expected.keys()
         # Keep the existing objects of unchanged records, because `ServerWatch` compares them by
         # identity.
-        kept = {k: e for k, e in self._expected.items() if k in expected and k not in updates}
-        self._expected = {**updates, **kept}
+        old_rrsets = {k: e for k, e in self._expected.items() if k in expected and k not in updates}
+        self._expected = {**updates, **old_rrsets}
         for server in self._servers.values():
             server.expect(updates, removed_keys, self.suspect_rrsets)
         if not self._expected:
@@ -636,8 +636,8 @@ class ZoneWatch:
         while self._expected:
             try:
                 return await self._watch.find_servers(self.zone)
-            except NameServersUnknown as e:
-                self._report_state(VerificationReport(self.zone, unverified=str(e)))
+            except NameServersUnknown as error:
+                self._report_state(VerificationReport(self.zone, unverified=str(error)))
             attempt += 1
             with trio.move_on_after(_SERVER_LOOKUP_BACKOFF.delay_s(attempt, self._watch.jitter())):
                 await self._done_event.wait()
@@ -693,9 +693,9 @@ class ZoneWatch:
         if servers:
             missing_keys = set().union(*(server.missing for server in servers))
             for key in [key for key in self._expected if key not in missing_keys]:
-                expected = self._expected.pop(key)
+                rrset = self._expected.pop(key)
                 self.suspect_rrsets.pop(key, None)
-                confirmations.append(ConfirmedRRset(expected, now_mono - expected.applied_mono))
+                confirmations.append(ConfirmedRRset(rrset, now_mono - rrset.applied_mono))
                 for server in self._servers.values():
                     server.expect({}, {key})
         self._report_state(self._verification_report(servers, now_mono), tuple(confirmations))
@@ -706,25 +706,25 @@ class ZoneWatch:
         self, servers: Collection[ServerWatch], mono: float
     ) -> VerificationReport:
         """Describe the zone's name servers, of which ``servers`` are the reachable ones."""
-        cut_off = [
+        failures = [
             (f"{server.server} {server.route_failure}", server.route_failure.not_serving)
             for server in self._servers.values()
             # Do not report an unusable name server on this machine if other servers serve the zone.
             if server.route_failure is not None and not (servers and server.server == LOCAL_SERVER)
         ]
-        skip_reasons = (*self._skipped_reasons, *(reason for reason, _ in cut_off))
+        skip_reasons = (*self._skipped_reasons, *(reason for reason, _ in failures))
         watch = self._watch
         is_new_here = any(server.is_local and not server.missing for server in servers)
         lags = {
-            one: lag
-            for one in servers
-            if (lag := one.to_lag(mono, watch.timeout_s, watch.reload_s, is_new_here=is_new_here))
+            s: lag
+            for s in servers
+            if (lag := s.to_lag(mono, watch.timeout_s, watch.reload_s, is_new_here=is_new_here))
         }
         return VerificationReport(
             self.zone,
             lagging=tuple(lags.values()),
             unasked=skip_reasons if servers else (),
-            not_serving=tuple(reason for reason, responds in cut_off if responds and servers),
+            not_serving=tuple(reason for reason, responds in failures if responds and servers),
             unverified=None if servers else "; ".join(skip_reasons),
             answered=self._addresses_served_by_lagging(list(lags), servers),
             silent=bool(servers) and sum(lag.silent for lag in lags.values()) == len(servers),
@@ -746,16 +746,16 @@ class ZoneWatch:
         return tuple((key, tuple(sorted(values_by_key[key]))) for key in sorted(values_by_key))
 
     def _report_state(
-        self, state: VerificationReport, confirmations: tuple[ConfirmedRRset, ...] = ()
+        self, report: VerificationReport, confirmations: tuple[ConfirmedRRset, ...] = ()
     ) -> None:
         now_mono, last_report = self._watch.now_mono(), self._last_report
-        is_soon = last_report.answered and now_mono < self._reported_mono + REPORT_INTERVAL_S_MIN
-        is_same_lag = replace(state, answered=last_report.answered) == last_report
-        if is_soon and is_same_lag and set(last_report.answered) < set(state.answered):
+        is_early = last_report.answered and now_mono < self._reported_mono + REPORT_INTERVAL_S_MIN
+        is_same_lag = replace(report, answered=last_report.answered) == last_report
+        if is_early and is_same_lag and set(last_report.answered) < set(report.answered):
             # If the only change is that lagging servers returned further outdated addresses, report
             # it later. Each query can add such an address, and each report makes the controller run
             # a pass.
-            state = last_report
-        if confirmations or state != self._last_report:
-            self._last_report, self._reported_mono = state, now_mono
-            self._watch.report(replace(state, seen=confirmations))
+            report = last_report
+        if confirmations or report != self._last_report:
+            self._last_report, self._reported_mono = report, now_mono
+            self._watch.report(replace(report, seen=confirmations))

@@ -32,7 +32,7 @@ from dnslb.verify.dns_query import (
 )
 
 SERVERS_MAX = 32
-LOOKUP_S_MAX = 10.0
+LOOKUP_TIMEOUT_S = 10.0
 QUERY_S_MAX = 2.0
 LOCAL_SERVER = NameServer("127.0.0.1", name="this machine", detected=True)
 _DOCUMENTATION_NETWORKS = tuple(
@@ -46,7 +46,7 @@ _DOCUMENTATION_NETWORKS = tuple(
 _DOCUMENTATION_REASON = "an address reserved for documentation"
 _NOT_FOUND_ERRNOS = frozenset({socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME)})
 
-LookUp = Callable[[str], Awaitable[tuple[str, ...]]]
+NameResolver = Callable[[str], Awaitable[tuple[str, ...]]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +67,8 @@ class ServerFinder:
     - ``configured_servers``: configured hosts and ports, which replace the zone's own servers.
     - ``get_primary``: returns the server that is queried first and owns the TSIG key, if any.
     - ``provider``: returns a zone's name servers from the provider; raises `ProviderError`.
-    - ``name_servers``, ``addresses``: system resolver lookups; they raise `NameServersUnknown`.
+    - ``name_servers``, ``look_up_addresses``: system resolver lookups; they raise
+      `NameServersUnknown`.
     - ``port``: the port of the servers in the NS records.
     - ``auto_detect``: it is unknown which servers load the zone, as with zone files, so a server on
       this machine is tried as well.
@@ -79,9 +80,9 @@ class ServerFinder:
         *,
         configured_servers: tuple[tuple[str, int], ...] = (),
         get_primary: Callable[[], tuple[str, int] | None] = lambda: None,
-        provider: LookUp | None = None,
-        name_servers: LookUp | None = None,
-        addresses: LookUp | None = None,
+        provider: NameResolver | None = None,
+        name_servers: NameResolver | None = None,
+        look_up_addresses: NameResolver | None = None,
         port: int = 53,
         auto_detect: bool = False,
     ) -> None:
@@ -90,7 +91,7 @@ class ServerFinder:
         self._get_primary = get_primary
         self._provider = provider
         self._name_servers = name_servers or resolve_name_servers
-        self._addresses = addresses or resolve_addresses
+        self._look_up_addresses = look_up_addresses or resolve_addresses
         self._port = port
         self._auto_detect = auto_detect
 
@@ -106,7 +107,7 @@ class ServerFinder:
                 # The primary server could not be looked up. Continue with the configured name
                 # servers, and treat none of them as the primary.
                 primary = ()
-            return await self._look_up(self._configured_servers, primary, queried_server=None)
+            return await self._resolve(self._configured_servers, primary, queried_server=None)
         if self._auto_detect:
             return await self._auto_detect_servers(zone)
         primary = await self.find_primary()
@@ -119,7 +120,7 @@ class ServerFinder:
         hosts = hosts or await self._fetch_provider_servers(zone) or await self._name_servers(zone)
         if not hosts:
             raise NameServersUnknown(f"no name servers are known for {zone}")
-        return await self._look_up([(host, self._port) for host in sorted(hosts)], primary, source)
+        return await self._resolve([(host, self._port) for host in sorted(hosts)], primary, source)
 
     async def _auto_detect_servers(self, zone: str) -> ZoneServers:
         """Auto-detect the servers of a zone file: its NS hosts and this machine.
@@ -130,7 +131,7 @@ class ServerFinder:
         skip_reasons: list[str] = []
         for host in sorted(await self._fetch_provider_servers(zone)):
             try:
-                addresses = await self._addresses(host)
+                addresses = await self._look_up_addresses(host)
             except NameServersUnknown as e:
                 skip_reasons.append(str(e))
                 continue
@@ -176,20 +177,20 @@ class ServerFinder:
         host, port = sockaddr
         if is_ip_address(host):
             return (NameServer(host, port, has_key=True),)
-        addresses = await self._addresses(host)
+        addresses = await self._look_up_addresses(host)
         return tuple(NameServer(address, port, host, has_key=True) for address in addresses)
 
-    async def _look_up(
+    async def _resolve(
         self,
         hosts: Iterable[tuple[str, int]],
-        primary: tuple[NameServer, ...],
+        primary_servers: tuple[NameServer, ...],
         queried_server: NameServer | None,
     ) -> ZoneServers:
         """Resolve name server hosts to their addresses.
 
         If ``queried_server`` is given, that primary server is queried for the addresses first.
         """
-        has_key = {(server.address, server.port) for server in primary}
+        has_key = {(server.address, server.port) for server in primary_servers}
         servers: dict[tuple[str, int], NameServer] = {}
         skip_reasons: list[str] = []
         for host, port in hosts:
@@ -218,10 +219,10 @@ class ServerFinder:
     async def _addresses_of(self, host: str, primary: NameServer | None) -> tuple[str, ...]:
         if primary is not None:
             results = [await self._query(primary, host, rtype) for rtype in ("A", "AAAA")]
-            values = tuple(v for f in results if isinstance(f, Records) for v in f.values)
-            if values:
-                return values
-        return await self._addresses(host)
+            addresses = tuple(v for f in results if isinstance(f, Records) for v in f.values)
+            if addresses:
+                return addresses
+        return await self._look_up_addresses(host)
 
     async def _query_primary(self, primary: NameServer, zone: str) -> tuple[str, ...]:
         question = Question(zone, "NS")
@@ -260,7 +261,7 @@ async def resolve_name_servers(zone: str) -> tuple[str, ...]:
     from dnslb.net.dns.resolver import SystemResolver  # noqa: PLC0415
 
     try:
-        with trio.fail_after(LOOKUP_S_MAX):
+        with trio.fail_after(LOOKUP_TIMEOUT_S):
             return await SystemResolver().find_name_servers(zone)
     except trio.TooSlowError as e:
         raise NameServersUnknown(
@@ -273,11 +274,11 @@ async def resolve_name_servers(zone: str) -> tuple[str, ...]:
 async def resolve_addresses(host: str) -> tuple[str, ...]:
     """Look up a host's addresses with the system resolver; the result is empty if it has none."""
     try:
-        with trio.fail_after(LOOKUP_S_MAX):
+        with trio.fail_after(LOOKUP_TIMEOUT_S):
             address_infos = await trio.socket.getaddrinfo(host, None, type=socket.SOCK_DGRAM)
     except trio.TooSlowError as e:
         raise NameServersUnknown(
-            f"the address of {host} could not be looked up within {LOOKUP_S_MAX:g} s"
+            f"the address of {host} could not be looked up within {LOOKUP_TIMEOUT_S:g} s"
         ) from e
     except socket.gaierror as e:
         if e.errno in _NOT_FOUND_ERRNOS:
@@ -331,7 +332,7 @@ class SplitViewDetector:
         self._client = client
 
     async def is_explained_by_view(
-        self, server: NameServer, expected: ExpectedRRset, answer: Records
+        self, server: NameServer, expected_rrset: ExpectedRRset, answer: Records
     ) -> bool:
         """Return whether a different view can explain the unexpected ``answer`` from ``server``.
 
@@ -342,25 +343,25 @@ class SplitViewDetector:
         if server.has_key or not self._client.has_key:
             return False
         try:
-            primary = await self._finder.find_primary()
+            primary_servers = await self._finder.find_primary()
         except NameServersUnknown:
             return False
-        for primary_server in primary:
+        for primary_server in primary_servers:
             primary_answer = await self._client.query(
-                primary_server, Question(*expected.key), QUERY_S_MAX
+                primary_server, Question(*expected_rrset.key), QUERY_S_MAX
             )
             if isinstance(primary_answer, Records):
-                return expected.is_met_by(
+                return expected_rrset.is_met_by(
                     primary_answer.values, primary_answer.ttl
-                ) and await self._is_answered(primary_server, expected, answer)
+                ) and await self._returns_answer_unsigned(primary_server, expected_rrset, answer)
         return False
 
-    async def _is_answered(
-        self, server: NameServer, expected: ExpectedRRset, answer: Records
+    async def _returns_answer_unsigned(
+        self, server: NameServer, expected_rrset: ExpectedRRset, answer: Records
     ) -> bool:
         """Return whether ``server`` returns ``answer`` to an unsigned query."""
-        question = Question(*expected.key)
+        question = Question(*expected_rrset.key)
         reply = await self._client.query(server, question, QUERY_S_MAX, signed=False)
         if isinstance(reply, QueryFailure):
             return False
-        return (reply.alias, frozenset(reply.values)) == (answer.alias, frozenset(answer.values))
+        return (reply.cname, frozenset(reply.values)) == (answer.cname, frozenset(answer.values))

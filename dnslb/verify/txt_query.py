@@ -42,15 +42,15 @@ class TxtRecordQuerier:
     async def _query(
         self, server: NameServer, zone: str, name: str, results: list[ServedText]
     ) -> None:
-        soa = Question(zone, "SOA")
-        response = await self._client.exchange(server, soa, QUERY_S_MAX)
-        serial = response if isinstance(response, QueryFailure) else to_serial(soa, response)
+        question = Question(zone, "SOA")
+        response = await self._client.exchange(server, question, QUERY_S_MAX)
+        serial = response if isinstance(response, QueryFailure) else to_serial(question, response)
         if isinstance(serial, QueryFailure):
             return
         response = await self._client.exchange(server, Question(name, "TXT"), QUERY_S_MAX)
         if isinstance(response, QueryFailure) or not is_authoritative(response):
             return
-        records = response.find(name, TXT)
+        records = response.find_rrset(name, TXT)
         # Strip the length byte. Only TXT records that consist of a single string matter here.
         texts = tuple(rdata[1:].decode("latin-1") for rdata in records.rdatas) if records else ()
         results.append(ServedText(serial, texts, server.detected))

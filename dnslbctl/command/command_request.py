@@ -21,42 +21,42 @@ RETRY_S = 0.5
 
 def send_command(
     session: CommandSession,
-    kind: str,
+    command_kind: str,
     subjects: list[str],
     *,
     wait: bool = False,
-    issued: IssuedCommand | None = None,
+    command: IssuedCommand | None = None,
     **fields: object,
 ) -> messages.CommandReply:
     """Send one command with the session's options, and return the daemon's reply.
 
-    With `wait`, the daemon replies only once the change has propagated. Pass the same `issued` to
+    With `wait`, the daemon replies only once the change has propagated. Pass the same `command` to
     wait for a command that was sent before. Raises `Failed`.
     """
-    call = session.call
-    timeout_s = call.seconds("--timeout", WAIT_TIMEOUT_S if wait else COMMAND_TIMEOUT_S)
+    invocation = session.call
+    timeout_s = invocation.get_seconds("--timeout", WAIT_TIMEOUT_S if wait else COMMAND_TIMEOUT_S)
     # With --wait, a second request waits for DNS, and --timeout is meant for that one. Cap this
     # first request at the normal command timeout.
-    if call.has("--wait") and not wait:
+    if invocation.has("--wait") and not wait:
         timeout_s = min(timeout_s, COMMAND_TIMEOUT_S)
-    request: dict[str, object] = {"kind": kind, "subjects": subjects, **fields}
-    if reason := call.options.get("--reason"):
+    request: dict[str, object] = {"kind": command_kind, "subjects": subjects, **fields}
+    if reason := invocation.options.get("--reason"):
         request["reason"] = reason
-    if lb := call.options.get("--lb"):
+    if lb := invocation.options.get("--lb"):
         request["lb"] = lb
-    if (duration := call.options.get("--for")) and duration != cli.FOREVER:
+    if (duration := invocation.options.get("--for")) and duration != cli.FOREVER:
         request["for_seconds"] = cli.duration_s(duration)
-    if call.has("--yes"):
+    if invocation.has("--yes"):
         request["insist"] = True
     if wait:
         request["wait"] = True
-    issued = issued or IssuedCommand(session.elapsed_s)
-    value: messages.CommandReply = _post_with_retries(session, issued, request, timeout_s).value
-    return value
+    command = command or IssuedCommand(session.elapsed_s)
+    reply: messages.CommandReply = _post_with_retries(session, command, request, timeout_s).value
+    return reply
 
 
 def show_reply(session: CommandSession, reply: messages.CommandReply) -> None:
-    session.show(reply, lambda: map(output.sanitize, reply["sentences"]))
+    session.print_result(reply, lambda: map(output.sanitize, reply["sentences"]))
 
 
 def _post_with_retries(
@@ -69,14 +69,14 @@ def _post_with_retries(
     """
     client, should_wait = session.command_client(), "wait" in request
     deadline = Deadline(timeout_s - (session.elapsed_s if should_wait else 0.0))
-    left_s = max(deadline.left_s, RETRY_S) if should_wait else timeout_s
+    remaining_s = max(deadline.left_s, RETRY_S) if should_wait else timeout_s
     unconfirmed_error = None
     while True:
         try:
-            return command.post(client, {**request, "timeout": left_s}, left_s)
+            return command.post(client, {**request, "timeout": remaining_s}, remaining_s)
         except (Unreached, NoLeader) as error:
-            is_safe = isinstance(error, NoLeader) or command.stamp is not None
-            if not (should_wait or (is_safe and session.call.has("--leader"))):
+            is_safe_to_retry = isinstance(error, NoLeader) or command.stamp is not None
+            if not (should_wait or (is_safe_to_retry and session.call.has("--leader"))):
                 raise
             # A later "nothing was changed" is true only of that attempt.
             unconfirmed_error = error if isinstance(error.__cause__, Broken) else unconfirmed_error
@@ -85,4 +85,4 @@ def _post_with_retries(
         time.sleep(RETRY_S)
         with contextlib.suppress(Unreached, NoLeader):
             client = session.new_session().command_client()
-        left_s = max(deadline.left_s, RETRY_S)
+        remaining_s = max(deadline.left_s, RETRY_S)

@@ -25,7 +25,7 @@ NO_TERMINAL_MESSAGE = (
 )
 
 
-def console(session: CommandSession) -> int:
+def run_console(session: CommandSession) -> int:
     """Start the interactive console, which requires a terminal. This is the default command."""
     is_dumb_terminal = os.environ.get("TERM", "dumb") in ("", "dumb")
     if is_dumb_terminal or not (sys.stdin.isatty() and sys.stdout.isatty()):
@@ -39,7 +39,7 @@ def console(session: CommandSession) -> int:
     except BaseException:  # Restore the terminal after any failure of the import, including Ctrl-C.
         splash.restore_terminal()
         raise
-    splash.end()
+    splash.stop_drawing()
     return run(clients, session.terminal, read_only=session.call.has("--read-only"))
 
 
@@ -48,14 +48,14 @@ def console(session: CommandSession) -> int:
 
 def run_read_command(session: CommandSession) -> int:
     """Run a read-only command and print its result, repeatedly with --watch."""
-    fetch_view = read_commands.VIEWS[session.call.command]
+    fetch_view = read_commands.READ_COMMANDS[session.call.command]
     if session.call.has("--watch"):
         from dnslbctl.command.watch_mode import watch  # noqa: PLC0415 - slow to load
 
         return watch(session, fetch_view)
     view = fetch_view(session)
     try:
-        session.show(view.value, view.page)
+        session.print_result(view.value, view.page)
     except OSError:
         if view.exit_code is None:
             raise
@@ -65,18 +65,18 @@ def run_read_command(session: CommandSession) -> int:
     return view.exit_code or 0
 
 
-def events(session: CommandSession) -> int:
+def run_events(session: CommandSession) -> int:
     from dnslbctl.command import events_command  # noqa: PLC0415 - only this command
 
-    return events_command.events(session)
+    return events_command.run_events(session)
 
 
-def availability(session: CommandSession) -> int:
+def run_availability(session: CommandSession) -> int:
     if not session.call.has("--csv"):
         return run_read_command(session)
     from dnslbctl.pages.availability import to_csv  # noqa: PLC0415 - only here
 
-    streams.write_bytes(to_csv(read_commands.availability(session).value).encode())
+    streams.write_bytes(to_csv(read_commands.fetch_availability(session).value).encode())
     return 0
 
 
@@ -89,8 +89,8 @@ def forward_command(session: CommandSession) -> int:
     return 0
 
 
-def sync(session: CommandSession) -> int:
-    """Run `sync`. With --check, fail unless the daemon confirms that nothing is wrong."""
+def run_sync(session: CommandSession) -> int:
+    """Run `run_sync`. With --check, fail unless the daemon confirms that nothing is wrong."""
     reply = send_command(session, "sync", session.call.arguments)
     show_reply(session, reply)
     if not session.call.has("--check") or reply.get("clean"):
@@ -100,13 +100,13 @@ def sync(session: CommandSession) -> int:
     raise Failed("--check failed: the sync is incomplete, or a critical problem remains")
 
 
-def release(session: CommandSession) -> int:
+def run_release(session: CommandSession) -> int:
     delete = session.call.has("--delete")
     show_reply(session, send_command(session, "release", session.call.arguments, delete=delete))
     return 0
 
 
-def raft(session: CommandSession) -> int:
+def run_raft(session: CommandSession) -> int:
     """Run a `dnslbctl raft` subcommand, prompting first if it is destructive."""
     from dnslbctl.usage import raft_usage  # noqa: PLC0415 - rare
 
@@ -124,12 +124,12 @@ def raft(session: CommandSession) -> int:
     try:
         command, arguments = raft_usage.parse_raft_command(args, raft_usage.DNSLBCTL_PREFIX)
     except raft_usage.RaftUsageError as error:
-        names = (arg.partition("=")[0] for arg in args[1:] if arg.startswith("-"))
-        if late := next((name for name in names if cli.find_option(name, cli.OPTIONS)), None):
-            sys.stderr.write(f"dnslbctl: {late} must come before {session.call.arguments[0]}\n")
+        flag_names = (arg.partition("=")[0] for arg in args[1:] if arg.startswith("-"))
+        if flag := next((name for name in flag_names if cli.find_option(name, cli.OPTIONS)), None):
+            sys.stderr.write(f"dnslbctl: {flag} must come before {session.call.arguments[0]}\n")
         sys.stderr.write(f"{error}\n")
         return 2
-    if command in raft_usage.NEEDS_CONFIRMATION and not is_confirmed:
+    if command in raft_usage.DESTRUCTIVE_COMMANDS and not is_confirmed:
         confirm_raft_command(session, command, arguments)
     _run_raft_command(session, command, arguments)
     return 0
@@ -146,12 +146,12 @@ def _run_raft_command(session: CommandSession, command: str, arguments: list[str
     is_interactive = sys.stderr.isatty() and not session.call.has("--async")
     changes_members = is_interactive and command in raft_outcome.MEMBERSHIP_COMMANDS
     members_before = raft_outcome.fetch_members(client) if changes_members else None
-    wait_s = session.call.seconds("--timeout", COMMAND_TIMEOUT_S)
+    wait_s = session.call.get_seconds("--timeout", COMMAND_TIMEOUT_S)
     reply = client.post("/raft", request, wait_s).value
     values, summary = reply["values"], ""
-    session.show(values, lambda: map(output.sanitize, reply["lines"]))
+    session.print_result(values, lambda: map(output.sanitize, reply["lines"]))
     if changes_members:
-        summary = raft_outcome.summarize_change(client, command, arguments, members_before)
+        summary = raft_outcome.summarize_member_change(client, command, arguments, members_before)
     elif is_interactive and command.startswith("leadership_transfer"):
         summary = f"{values['id']} is now the leader (term {values['term']})"
     if summary:
@@ -181,7 +181,7 @@ def save_snapshot(session: CommandSession, arguments: list[str]) -> int:
     from dnslbctl.raft import backup_writer as raft_backup_writer  # noqa: PLC0415 - rare
 
     path = arguments[0]
-    if stale_warning := raft_backup_writer.save(path, session.get("/snapshot").value):
+    if stale_warning := raft_backup_writer.save_snapshot(path, session.get("/snapshot").value):
         sys.stderr.write(
             f"dnslbctl: warning: the snapshot may be stale: {output.sanitize(stale_warning)}\n"
         )
@@ -195,8 +195,8 @@ def save_snapshot(session: CommandSession, arguments: list[str]) -> int:
 # --------------------------------------------------------------------------------------- other
 
 
-def reload(session: CommandSession) -> int:
-    wait_s = session.call.seconds("--timeout", COMMAND_TIMEOUT_S)
+def run_reload(session: CommandSession) -> int:
+    wait_s = session.call.get_seconds("--timeout", COMMAND_TIMEOUT_S)
     show_reply(session, session.command_client().post("/reload", {}, wait_s).value)
     return 0
 
@@ -211,11 +211,11 @@ def exec_dnslb(session: CommandSession) -> int:
         os.execvp(program, argv)
     except OSError as error:
         reason = error.strerror or str(error)
-        sentence = f"cannot run {program}, which implements the {argv[1]} command: {reason}"
-        raise Failed(sentence) from error
+        message = f"cannot run {program}, which implements the {argv[1]} command: {reason}"
+        raise Failed(message) from error
 
 
-def completion(session: CommandSession) -> int:
+def print_completion_script(session: CommandSession) -> int:
     from dnslb.api.shell_completion import SHELLS, script  # noqa: PLC0415 - rare
 
     shell = session.call.arguments[0]
@@ -227,7 +227,7 @@ def completion(session: CommandSession) -> int:
     return 0
 
 
-def complete(session: CommandSession) -> int:
+def print_completions(session: CommandSession) -> int:
     """Print completion candidates, one per line, for the shell completion scripts.
 
     Prints nothing if the candidates require a daemon that is unreachable. Scripts from older
@@ -238,15 +238,15 @@ def complete(session: CommandSession) -> int:
 
     def connect(options: Mapping[str, str]) -> Callable[[str], Reply]:
         conn_options = {o: options[o] for o in ("--socket", *cli.REMOTE_OPTIONS) if o in options}
-        call = cli.Invocation("", [], {"--timeout": COMPLETION_TIMEOUT, **conn_options})
-        cli.check_options(call)
-        return CommandSession(call, should_warn=False).get
+        invocation = cli.Invocation("", [], {"--timeout": COMPLETION_TIMEOUT, **conn_options})
+        cli.check_options(invocation)
+        return CommandSession(invocation, should_warn=False).get
 
     mode, *typed_words = session.call.arguments or [""]
     try:
-        if mode == completion.LINE:
+        if mode == completion.LINE_MODE:
             candidates = completion.complete_words(split_line("".join(typed_words)), connect)
-        elif mode == completion.WORDS:
+        elif mode == completion.WORDS_MODE:
             candidates = completion.complete_words(typed_words, connect)
         else:
             candidates = [*completion.candidates_of_kind(mode, session.get)]
@@ -257,10 +257,10 @@ def complete(session: CommandSession) -> int:
 
 
 HANDLERS: dict[str, Callable[[CommandSession], int]] = {
-    "console": console,
-    **dict.fromkeys(read_commands.VIEWS, run_read_command),
-    "events": events,
-    "availability": availability,
+    "console": run_console,
+    **dict.fromkeys(read_commands.READ_COMMANDS, run_read_command),
+    "events": run_events,
+    "availability": run_availability,
     "drain": run_override,
     "force-up": run_override,
     "force-down": run_override,
@@ -270,13 +270,13 @@ HANDLERS: dict[str, Callable[[CommandSession], int]] = {
     "resume": forward_command,
     "approve": forward_command,
     "drop": forward_command,
-    "release": release,
-    "sync": sync,
+    "release": run_release,
+    "sync": run_sync,
     "learn": forward_command,
-    "reload": reload,
-    "raft": raft,
+    "reload": run_reload,
+    "raft": run_raft,
     "config": exec_dnslb,
     "pki": exec_dnslb,
-    "completion": completion,
-    cli.COMPLETE_COMMAND: complete,
+    "completion": print_completion_script,
+    cli.COMPLETE_COMMAND: print_completions,
 }

@@ -20,7 +20,7 @@ RECONNECT_DELAY_S = 1.0
 SHUTDOWN_MESSAGE = "the daemon is shutting down and closed the stream"
 
 
-def events(session: CommandSession) -> int:
+def run_events(session: CommandSession) -> int:
     """Print events; follow the stream with -f, and also reconnect with --watch."""
     options = session.call.options
     count = options.get("-n")
@@ -28,16 +28,16 @@ def events(session: CommandSession) -> int:
         raise cli.UsageError(f"-n: invalid value {count[:40]!r}; expected a whole number", "events")
     should_watch = "--watch" in options
     follow = "1" if should_watch or "-f" in options else None
-    fields = query(follow=follow, since=options.get("--since"), last=count)
+    params = query(follow=follow, since=options.get("--since"), last=count)
     printer, last_error = EventPrinter(session), ""
 
-    def on_missing(sentence: str) -> None:
+    def on_missing(message: str) -> None:
         if not printer.resume_time:
-            sys.stderr.write(f"{sanitize(sentence)}\n")
+            sys.stderr.write(f"{sanitize(message)}\n")
 
     while True:
         try:
-            printer.print(session.client().lines(f"/events{fields}", on_missing))
+            printer.print_events(session.client().lines(f"/events{params}", on_missing))
             message = SHUTDOWN_MESSAGE
         except Failed as error:
             if not (should_watch and printer.resume_time) or isinstance(error, Refused):
@@ -52,7 +52,7 @@ def events(session: CommandSession) -> int:
             last_error = message
         time.sleep(RECONNECT_DELAY_S)
         session = session.new_session()
-        fields = query(follow=follow, since=printer.resume_time) if printer.resume_time else fields
+        params = query(follow=follow, since=printer.resume_time) if printer.resume_time else params
 
 
 class EventPrinter:
@@ -71,7 +71,7 @@ class EventPrinter:
         # of the same millisecond may be slightly older.
         return to_time(from_time(self._printed_events[-1]["at"]) - 0.001)
 
-    def print(self, events: Iterable[dict[str, Any]]) -> None:
+    def print_events(self, events: Iterable[dict[str, Any]]) -> None:
         session, earlier_events, last_seq = self._session, [*self._printed_events], None
         for event in events:
             seq = event.get("seq")
@@ -85,4 +85,4 @@ class EventPrinter:
                 continue
             self._printed_events.append(fields)
             line = event_line(event, str(event.get("at", "")), session.terminal)
-            session.show(event, lambda line=line: [line])  # type: ignore[misc]
+            session.print_result(event, lambda line=line: [line])  # type: ignore[misc]

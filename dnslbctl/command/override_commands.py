@@ -32,12 +32,12 @@ def run_override(session: CommandSession) -> int:
     """Run `drain`, `force-up`, `force-down` or `clear` on each endpoint on the command line."""
     kind = "clear" if session.call.command == "undrain" else session.call.command
     subjects = [*dict.fromkeys(session.call.arguments)]
-    matches = {subject: _find_matches(session, kind, subject) for subject in subjects}
-    unmatched_subjects = [subject for subject in subjects if not matches[subject]]
+    matches_by_subject = {subject: _find_matches(session, kind, subject) for subject in subjects}
+    unmatched_subjects = [subject for subject in subjects if not matches_by_subject[subject]]
     if len(subjects) > 1:
         for subject in unmatched_subjects:
             _reject_load_balancer_name(session, kind, subject)
-    _confirm_ambiguous(session, kind, matches)
+    _confirm_ambiguous_subjects(session, kind, matches_by_subject)
     if kind == "drain" and session.call.has("--wait") and sys.stderr.isatty():
         sys.stderr.write(f"{_WAIT_MESSAGE}\n")
     if len(subjects) > 1:
@@ -77,7 +77,7 @@ def _suggest_site(session: CommandSession, subject: str) -> str:
     sites = sorted({endpoint["site"] for endpoint in endpoints if endpoint.get("site")})
     if site == subject:
         return f"did you mean site:{site}?" if site in sites else ""
-    return f"the sites are {output.addresses(sites, 10)}" if sites and site not in sites else ""
+    return f"the sites are {output.address_list(sites, 10)}" if sites and site not in sites else ""
 
 
 def _reject_load_balancer_name(session: CommandSession, kind: str, subject: str) -> None:
@@ -92,8 +92,8 @@ def _reject_load_balancer_name(session: CommandSession, kind: str, subject: str)
         )
 
 
-def _confirm_ambiguous(
-    session: CommandSession, kind: str, matches: dict[str, list[messages.Endpoint]]
+def _confirm_ambiguous_subjects(
+    session: CommandSession, kind: str, matches_by_subject: dict[str, list[messages.Endpoint]]
 ) -> None:
     """List the endpoints that each ambiguous argument matches and, on a terminal, ask for
     confirmation.
@@ -103,7 +103,7 @@ def _confirm_ambiguous(
     """
     ambiguous_matches = {
         subject: endpoints
-        for subject, endpoints in matches.items()
+        for subject, endpoints in matches_by_subject.items()
         if len({(endpoint["lb"], endpoint["address"]) for endpoint in endpoints}) > 1
         and not subject.strip().lower().startswith("site:")
     }
@@ -127,26 +127,26 @@ def _send_each(session: CommandSession, kind: str, subjects: list[str]) -> None:
 
     With --wait, all are applied before waiting for any, so that their TTLs elapse together.
     """
-    sentences: list[str] = []
+    reply_lines: list[str] = []
     commands = {subject: IssuedCommand(session.elapsed_s) for subject in subjects}
     for wait in (False, True) if session.call.has("--wait") else (False,):
         for index, subject in enumerate(subjects):
             try:
-                reply = send_command(session, kind, [subject], wait=wait, issued=commands[subject])
+                reply = send_command(session, kind, [subject], wait=wait, command=commands[subject])
             except Failed as error:
-                applied, skipped = (
+                applied, unsent_args = (
                     (subjects, []) if wait else (subjects[:index], subjects[index + 1 :])
                 )
                 progress = [f"{kind} was applied to {', '.join(applied)}"] if applied else []
-                progress += [f"not attempted: {', '.join(skipped)}"] if skipped else []
+                progress += [f"not attempted: {', '.join(unsent_args)}"] if unsent_args else []
                 error.args = (f"{subject}: {error}\n{'; '.join(progress)}",)
                 raise
             # With --wait, each command is sent once to apply it and again to wait for it. Drop the
             # first sentence of the second reply, which only acknowledges the repeat.
             if wait:
                 del reply["sentences"][:1]
-            sentences += reply["sentences"]
+            reply_lines += reply["sentences"]
             if not session.json:
                 show_reply(session, reply)
     if session.json:
-        show_reply(session, {"ok": True, "sentences": sentences})
+        show_reply(session, {"ok": True, "sentences": reply_lines})

@@ -24,7 +24,7 @@ WIDE_COLUMNS = 120
 class CommandOutput:
     """The result of a read-only command, ready to be printed as JSON or as text.
 
-    `value` is the JSON value, `page` renders it as lines, and `at` is the daemon's time.
+    `value` is the JSON value, `render_page` renders it as lines, and `at` is the daemon's time.
     `exit_code` is set if the exit code is itself the result (`status --check`). `top_lines` renders
     the page when only that many lines are visible, with empty placeholders for the rest.
     """
@@ -34,27 +34,27 @@ class CommandOutput:
     def __init__(
         self,
         reply: Reply,
-        page: Callable[[], Iterable[str]],
+        render_page: Callable[[], Iterable[str]],
         exit_code: int | None = None,
         top_lines: Callable[[int], Iterable[str]] | None = None,
     ) -> None:
         self.value, self.at = reply.value, reply.at
-        self.page, self.exit_code = page, exit_code
-        self.top_lines = top_lines or (lambda height: page())
+        self.page, self.exit_code = render_page, exit_code
+        self.top_lines = top_lines or (lambda height: render_page())
 
 
-def status(session: CommandSession) -> CommandOutput:
+def fetch_status(session: CommandSession) -> CommandOutput:
     from dnslbctl.pages.status import check_page, status_page  # noqa: PLC0415 - only this command
 
     reply = session.get("/status")
     value: messages.Status = reply.value
     if not session.call.has("--check"):
-        targets = () if session.json else ("/members", "/changes")
-        extra_lists = [_fetch_optional(session, target) for target in targets]
+        api_paths = () if session.json else ("/members", "/changes")
+        extra_lists = [_fetch_optional(session, api_path) for api_path in api_paths]
         return CommandOutput(reply, lambda: status_page(value, session.terminal, *extra_lists))
     is_urgent = any(alert["severity"] != "info" for alert in value["attention"])
-    code = 4 if value["leader"] is None else int(is_urgent)
-    return CommandOutput(reply, lambda: check_page(value, session.terminal), code)
+    exit_code = 4 if value["leader"] is None else int(is_urgent)
+    return CommandOutput(reply, lambda: check_page(value, session.terminal), exit_code)
 
 
 def _fetch_optional(session: CommandSession, target: str) -> list[Any]:
@@ -72,14 +72,14 @@ def _fetch_optional(session: CommandSession, target: str) -> list[Any]:
         client.timeout_s = timeout_s
 
 
-def members(session: CommandSession) -> CommandOutput:
+def fetch_members(session: CommandSession) -> CommandOutput:
     from dnslbctl.pages.members import members_page  # noqa: PLC0415 - only this command
 
     reply = session.get("/members")
     return CommandOutput(reply, lambda: members_page(reply.value, session.terminal))
 
 
-def endpoints(session: CommandSession) -> CommandOutput:
+def fetch_endpoints(session: CommandSession) -> CommandOutput:
     options = session.call.options
     if session.call.arguments:
         if "--lb" in options:
@@ -88,18 +88,18 @@ def endpoints(session: CommandSession) -> CommandOutput:
     else:
         reply = _fetch_endpoints(session, lb=options.get("--lb"))
     # With --watch only one screenful is visible, so the worst endpoints must come first.
-    keys = cli.split_commas(options.get("--sort", "state" if "--watch" in options else ""))
+    order = cli.split_commas(options.get("--sort", "state" if "--watch" in options else ""))
     states = cli.split_commas(options.get("--state", ""))
     sites = cli.split_commas(options.get("--site", ""))
     all_endpoints = reply.value
-    if keys or states or sites:
+    if order or states or sites:
         from dnslbctl.state import endpoint_filters  # noqa: PLC0415
 
         matches = endpoint_filters.filter_endpoints(reply.value, states, sites)
-        reply.value = endpoint_filters.sort_endpoints(matches, keys)
+        reply.value = endpoint_filters.sort_endpoints(matches, order)
         if not reply.value and (states or sites):
             return CommandOutput(reply, lambda: ["no endpoints match the filter"])
-    return _endpoints_view(session, reply, all_endpoints, mixed=keys[:1] not in ([], ["name"]))
+    return _endpoints_view(session, reply, all_endpoints, is_mixed=order[:1] not in ([], ["name"]))
 
 
 def _services_flag(session: CommandSession) -> str | None:
@@ -112,11 +112,11 @@ def _fetch_endpoints(session: CommandSession, lb: str | None, name: str | None =
 
 
 def _endpoints_view(
-    session: CommandSession, reply: Reply, all_endpoints: list[messages.Endpoint], *, mixed: bool
+    session: CommandSession, reply: Reply, all_endpoints: list[messages.Endpoint], *, is_mixed: bool
 ) -> CommandOutput:
     """Build the view of the endpoint table.
 
-    `mixed` means that the rows are not grouped by load balancer; they then get a NAME column if
+    `is_mixed` means that the rows are not grouped by load balancer; they then get a NAME column if
     there is room.
     """
     from dnslbctl.pages.endpoints import endpoints_page  # noqa: PLC0415 - few commands need it
@@ -127,9 +127,9 @@ def _endpoints_view(
     )
     changes = _fetch_optional(session, "/changes") if has_unpublished and not session.json else []
 
-    def page(height: int | None = None) -> list[str]:
+    def render_page(height: int | None = None) -> list[str]:
         terminal, has_many_lbs = session.terminal, len({e["lb"] for e in reply.value}) > 1
-        show_column = mixed and has_many_lbs and (terminal.width or WIDE_COLUMNS) >= WIDE_COLUMNS
+        show_column = is_mixed and has_many_lbs and (terminal.width or WIDE_COLUMNS) >= WIDE_COLUMNS
         visible_endpoints = reply.value[:height]
         lines = endpoints_page(
             visible_endpoints,
@@ -142,7 +142,7 @@ def _endpoints_view(
         )
         return lines + [""] * (len(reply.value) - len(visible_endpoints))
 
-    return CommandOutput(reply, page, top_lines=page)
+    return CommandOutput(reply, render_page, top_lines=render_page)
 
 
 def _unread_reason(session: CommandSession, endpoints: list[messages.Endpoint]) -> str:
@@ -155,38 +155,38 @@ def _unread_reason(session: CommandSession, endpoints: list[messages.Endpoint]) 
     return unread_reason(summary) if summary else ""
 
 
-def changes(session: CommandSession) -> CommandOutput:
+def fetch_changes(session: CommandSession) -> CommandOutput:
     from dnslbctl.pages import changes as pages  # noqa: PLC0415 - few commands
     from dnslbctl.pages.alerts import rejected_change_ids  # noqa: PLC0415 - few commands
 
     summary: Any = None if session.json else session.get("/status").value
     all_flag = "1" if session.call.has("--all") else None
-    since = session.call.options.get("--since")
-    reply = session.get("/changes" + query(all=all_flag, since=since))
+    since_text = session.call.options.get("--since")
+    reply = session.get("/changes" + query(all=all_flag, since=since_text))
 
-    def page() -> list[str]:
-        if since and not reply.value:
-            return [pages.no_changes_in_period(summary)]
+    def render_page() -> list[str]:
+        if since_text and not reply.value:
+            return [pages.describe_empty_period(summary)]
         notes = pages.propagation_lines(reply.value, summary["zones"], reply.at, session.terminal)
         rejected_ids = rejected_change_ids(summary)
-        table = pages.changes_page(reply.value, reply.at, session.terminal, rejected=rejected_ids)
+        table = pages.changes_page(reply.value, reply.at, session.terminal, rejections=rejected_ids)
         return [*table, *notes]
 
-    return CommandOutput(reply, page)
+    return CommandOutput(reply, render_page)
 
 
-def overrides(session: CommandSession) -> CommandOutput:
+def fetch_overrides(session: CommandSession) -> CommandOutput:
     from dnslbctl.pages.overrides import overrides_page  # noqa: PLC0415 - only this command
 
     reply = session.get("/overrides")
     return CommandOutput(reply, lambda: overrides_page(reply.value, reply.at, session.terminal))
 
 
-def why(session: CommandSession) -> CommandOutput:
+def fetch_explanation(session: CommandSession) -> CommandOutput:
     from dnslbctl.state.name_matching import is_endpoint  # noqa: PLC0415 - only this command
 
     if is_endpoint(session.call.arguments[0]):
-        return _why_endpoint(session)
+        return _explain_endpoint(session)
     try:
         reply = _query_by_partial_name(session, lambda name: _fetch_why(session, name))
     except (Denied, Elsewhere):
@@ -195,7 +195,7 @@ def why(session: CommandSession) -> CommandOutput:
         # A CNAME target is an endpoint whose name looks like that of a load balancer.
         if not session.get("/endpoints" + query(called=session.call.arguments[0])).value:
             raise
-        return _why_endpoint(session)
+        return _explain_endpoint(session)
     return _why_page(session, reply)
 
 
@@ -208,34 +208,34 @@ def _why_page(session: CommandSession, reply: Reply) -> CommandOutput:
     from dnslbctl.pages.alerts import rejected_change_ids  # noqa: PLC0415 - few commands
     from dnslbctl.pages.why import why_page  # noqa: PLC0415 - only this command
 
-    in_past = session.call.has("--at")
-    has_held = not session.json and any(c["state"] == "held" for c in reply.value["changes"])
-    rejected_ids = rejected_change_ids(session.get("/status").value) if has_held else ()
+    is_historical = session.call.has("--at")
+    has_held_change = not session.json and any(c["state"] == "held" for c in reply.value["changes"])
+    rejected_ids = rejected_change_ids(session.get("/status").value) if has_held_change else ()
     return CommandOutput(
         reply,
         lambda: why_page(
-            reply.value, reply.at, session.terminal, in_past=in_past, rejected=rejected_ids
+            reply.value, reply.at, session.terminal, in_past=is_historical, rejected=rejected_ids
         ),
     )
 
 
-def _why_endpoint(session: CommandSession) -> CommandOutput:
+def _explain_endpoint(session: CommandSession) -> CommandOutput:
     """Explain an endpoint: show its load balancer's page, or a table if it serves several."""
     from dnslbctl.state.endpoint_filters import sort_endpoints  # noqa: PLC0415 - few calls need it
     from dnslbctl.state.name_matching import is_endpoint  # noqa: PLC0415 - only this command
 
     text, lb = session.call.arguments[0], session.call.options.get("--lb")
     reply = _fetch_endpoints(session, lb=lb, name=text)
-    names = sorted({endpoint["lb"] for endpoint in reply.value})
-    if not names:
+    lb_names = sorted({endpoint["lb"] for endpoint in reply.value})
+    if not lb_names:
         host = text.partition("://")[2].partition("/")[0].partition(":")[0]
         # The argument is a URL with a host name, as copied from a browser, so explain that name.
         if host and not is_endpoint(host):
             session.call.arguments[0] = host
-            return why(session)
+            return fetch_explanation(session)
         raise Refused(f"no endpoint matches {text}; dnslbctl endpoints lists them")
-    if len(names) == 1 and not session.json:
-        why_reply = _fetch_why(session, names[0])
+    if len(lb_names) == 1 and not session.json:
+        why_reply = _fetch_why(session, lb_names[0])
         endpoint_ids = {endpoint["endpoint"] for endpoint in reply.value}
         why_reply.value["endpoints"] = [
             e for e in why_reply.value["endpoints"] if e["endpoint"] in endpoint_ids
@@ -243,13 +243,13 @@ def _why_endpoint(session: CommandSession) -> CommandOutput:
         return _why_page(session, why_reply)
     if session.call.has("--at"):
         raise Refused(
-            f"--at needs a single load balancer, but {text} belongs to {len(names)}; specify "
-            f"one by name, such as {names[0]}"
+            f"--at needs a single load balancer, but {text} belongs to {len(lb_names)}; specify "
+            f"one by name, such as {lb_names[0]}"
         )
     reply.value = sort_endpoints(reply.value, ["state"])
     may_be_standby = any(e["priority"] and not e["published"] for e in reply.value)
     lb_endpoints = session.get("/endpoints" + query(lb=lb)).value if may_be_standby else reply.value
-    return _endpoints_view(session, reply, lb_endpoints, mixed=True)
+    return _endpoints_view(session, reply, lb_endpoints, is_mixed=True)
 
 
 def _query_by_partial_name(session: CommandSession, fetch: Callable[[str], Reply]) -> Reply:
@@ -266,11 +266,11 @@ def _query_by_partial_name(session: CommandSession, fetch: Callable[[str], Reply
     except Refused as refusal:
         from dnslbctl.state import name_matching  # noqa: PLC0415
 
-        names = [endpoint["lb"] for endpoint in session.get("/endpoints").value]
-        if (name := name_matching.resolve_partial_name(text, names)) == text:
+        lb_names = [endpoint["lb"] for endpoint in session.get("/endpoints").value]
+        if (name := name_matching.resolve_partial_name(text, lb_names)) == text:
             raise  # the name exists, so the error has another cause
         if name is None:
-            hint = cli.suggest_closest(text, name_matching.similar_names(text, names))
+            hint = cli.suggest_closest(text, name_matching.similar_names(text, lb_names))
             if hint and text.casefold().rstrip(".") in session.get("/status").value["released"]:
                 raise  # the name is spelled correctly, but is no longer configured
             raise Refused(f"{refusal}{hint}") from refusal
@@ -280,23 +280,23 @@ def _query_by_partial_name(session: CommandSession, fetch: Callable[[str], Reply
     return reply
 
 
-def availability(session: CommandSession) -> CommandOutput:
+def fetch_availability(session: CommandSession) -> CommandOutput:
     from dnslbctl.pages.availability import availability_page  # noqa: PLC0415 - only this command
 
     def fetch(name: str | None) -> Reply:
-        since = session.call.options.get("--since")
-        return session.get("/availability" + query(since=since, lb=name))
+        since_text = session.call.options.get("--since")
+        return session.get("/availability" + query(since=since_text, lb=name))
 
     reply = _query_by_partial_name(session, fetch) if session.call.arguments else fetch(None)
     return CommandOutput(reply, lambda: availability_page(reply.value, session.terminal))
 
 
-VIEWS: dict[str, Callable[[CommandSession], CommandOutput]] = {
-    "status": status,
-    "members": members,
-    "endpoints": endpoints,
-    "changes": changes,
-    "overrides": overrides,
-    "why": why,
-    "availability": availability,
+READ_COMMANDS: dict[str, Callable[[CommandSession], CommandOutput]] = {
+    "status": fetch_status,
+    "members": fetch_members,
+    "endpoints": fetch_endpoints,
+    "changes": fetch_changes,
+    "overrides": fetch_overrides,
+    "why": fetch_explanation,
+    "availability": fetch_availability,
 }

@@ -51,15 +51,15 @@ class RefreshResult:
     def __init__(self, view: CommandOutput, missing_note: str, failure: str) -> None:
         self.view, self.missing_note, self.failure = view, missing_note, failure
 
-    def lines(self, terminal: Terminal, height: int | None = None) -> list[str]:
+    def render_lines(self, terminal: Terminal, height: int | None = None) -> list[str]:
         """Render the watched page, with any warning above it.
 
         If `height` is given, lines beyond that many may be left as empty placeholders.
         """
-        page = [*(self.view.page() if height is None else self.view.top_lines(height))]
-        if self.missing_note and page:
-            return [*paragraph(self.missing_note, terminal), "", *page]
-        return page
+        page_lines = [*(self.view.page() if height is None else self.view.top_lines(height))]
+        if self.missing_note and page_lines:
+            return [*paragraph(self.missing_note, terminal), "", *page_lines]
+        return page_lines
 
 
 def watch(session: CommandSession, fetch: FetchView) -> int:
@@ -119,7 +119,7 @@ def print_on_change(session: CommandSession, fetch: FetchView, first_result: Ref
                 streams.write_bytes(encode(result.view.value) + b"\n")
             else:
                 streams.print_lines(
-                    [f"--- {clock(result.view.at)}", *result.lines(session.terminal)]
+                    [f"--- {clock(result.view.at)}", *result.render_lines(session.terminal)]
                 )
 
 
@@ -144,12 +144,12 @@ def without_volatile_fields(value: Any) -> Any:
 def redraw_loop(session: CommandSession, fetch: FetchView, first_result: RefreshResult) -> None:
     """Redraw the view in place on a terminal, until the user presses `q` or Ctrl-C."""
     previous_lines: list[str] = []
-    size = (0, 0)
+    last_size = (0, 0)
     with AlternateScreen() as screen:
         for result in poll_view(session, fetch, first_result, screen.wait_for_refresh):
             now = screen.size()
-            lines = frame(result, session, *now)
-            is_resized = now != size
+            lines = render(result, session, *now)
+            is_resized = now != last_size
             lines += [""] * (0 if is_resized else len(previous_lines) - len(lines))
             # Redraw only the lines that changed, so that a text selection survives.
             streams.write(
@@ -160,24 +160,24 @@ def redraw_loop(session: CommandSession, fetch: FetchView, first_result: Refresh
                     if is_resized or previous_lines[line_number - 1 : line_number] != [line]
                 )
             )
-            previous_lines, size = lines, now
+            previous_lines, last_size = lines, now
 
 
-def frame(result: RefreshResult, session: CommandSession, columns: int, height: int) -> list[str]:
+def render(result: RefreshResult, session: CommandSession, columns: int, height: int) -> list[str]:
     """Return at most `height` lines: a heading, the page, and a count of hidden lines."""
     terminal: Terminal = session.terminal
     time_text = clock(result.view.at)
     if result.failure:
-        text = f"{terminal.mark('bad')} last updated {time_text}: {sanitize(result.failure)}"
+        text = f"{terminal.symbol('bad')} last updated {time_text}: {sanitize(result.failure)}"
         heading = terminal.paint(text[:columns], "bad")
     else:
-        words = sanitize(" ".join([session.call.command, *session.call.arguments]))
-        heading = terminal.paint(f"dnslbctl {words}  {time_text}  Ctrl-C to quit"[:columns], "dim")
-    page = result.lines(terminal, height)
-    if (overflow := len(page) - (height - 1)) > 0:
-        footer = f"{overflow + 1:,} more lines do not fit in the window"
-        page = [*page[: max(height - 2, 0)], terminal.paint(footer, "dim")]
-    return [heading, *page]
+        cmd = sanitize(" ".join([session.call.command, *session.call.arguments]))
+        heading = terminal.paint(f"dnslbctl {cmd}  {time_text}  Ctrl-C to quit"[:columns], "dim")
+    page_lines = result.render_lines(terminal, height)
+    if (overflow_count := len(page_lines) - (height - 1)) > 0:
+        footer = f"{overflow_count + 1:,} more lines do not fit in the window"
+        page_lines = [*page_lines[: max(height - 2, 0)], terminal.paint(footer, "dim")]
+    return [heading, *page_lines]
 
 
 class AlternateScreen:

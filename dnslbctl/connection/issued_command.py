@@ -23,14 +23,14 @@ class IssuedCommand:
         """Send the command, or send it again; see `Client.post`."""
         self.stamp = self.stamp or _fetch_stamp(client)
         age_ms = int(-self._age_timer.left_s * 1000)
-        parameters = query(id=self._id, stamp=self.stamp, age_ms=str(age_ms))
-        return client.post(f"/commands{parameters}", request, wait_s)
+        query_string = query(id=self._id, stamp=self.stamp, age_ms=str(age_ms))
+        return client.post(f"/commands{query_string}", request, wait_s)
 
 
 def _fetch_stamp(client: Client) -> str | None:
     try:
-        value = client.get("/stamp").value
+        body = client.get("/stamp").value
     except Refused:  # An older release. Any other reason refuses the command too, which reports it.
         return None
-    stamp = value.get("stamp") if isinstance(value, dict) else None
+    stamp = body.get("stamp") if isinstance(body, dict) else None
     return stamp if isinstance(stamp, str) else None

@@ -37,26 +37,26 @@ class CommandSession:
     With `should_warn`, a world-readable private key causes a warning.
     """
 
-    def __init__(self, call: cli.Invocation, *, should_warn: bool = True) -> None:
-        self.call = call
+    def __init__(self, invocation: cli.Invocation, *, should_warn: bool = True) -> None:
+        self.call = invocation
         self._should_warn = should_warn
-        self.json = call.has("--json")
+        self.json = invocation.has("--json")
         self.stale_note = ""
         """Why the last response may be out of date, or ""."""
         self.missing_note = ""
         """What may be missing from the last response and why, or ""."""
         self._client: Client | None = None
-        self._began_at = time.monotonic()
+        self._timeout_start_mono = time.monotonic()
         """The monotonic time from which --timeout counts; a confirmation prompt resets it."""
 
     @property
     def elapsed_s(self) -> float:
         """The seconds of --timeout that have been used."""
-        return time.monotonic() - self._began_at
+        return time.monotonic() - self._timeout_start_mono
 
     def restart_timeout(self) -> None:
         """Count --timeout from now, so that time spent at a prompt is not included."""
-        self._began_at = time.monotonic()
+        self._timeout_start_mono = time.monotonic()
 
     def new_session(self) -> CommandSession:
         """Return a new session for the same command line, which locates the daemon again."""
@@ -98,7 +98,7 @@ class CommandSession:
         operator selected with --address has no fallback.
         """
         if self._is_remote():
-            return find_members(*self._members())
+            return find_members(*self._remote_settings())
         client = self.client()
         client.probe()
         return [client]
@@ -108,7 +108,7 @@ class CommandSession:
 
     def _find_daemon(self) -> Client:
         if self._is_remote():
-            members, timeout_s, credentials = self._members()
+            members, timeout_s, credentials = self._remote_settings()
             if "--address" in self.call.options:
                 return RemoteClient(members[0], timeout_s, credentials)
             return find_leader(members, timeout_s, credentials)
@@ -121,9 +121,9 @@ class CommandSession:
 
     @property
     def _timeout_s(self) -> float:
-        return self.call.seconds("--timeout", READ_TIMEOUT_S)
+        return self.call.get_seconds("--timeout", READ_TIMEOUT_S)
 
-    def _members(self) -> tuple[list[str], float, Credentials | None]:
+    def _remote_settings(self) -> tuple[list[str], float, Credentials | None]:
         """Return the addresses from --address or --leader, the timeout and the TLS credentials.
 
         Raises `Failed` or `UsageError`.
@@ -150,31 +150,31 @@ class CommandSession:
         reply = self.client().get(target)
         self.stale_note = reply.stale and f"this data may be out of date: {reply.stale}"
         self.missing_note = reply.missing
-        for sentence in (self.stale_note, self.missing_note):
-            if sentence and not self.call.has("--watch"):
-                sys.stderr.write(f"{output.sanitize(sentence)}\n")
+        for warning in (self.stale_note, self.missing_note):
+            if warning and not self.call.has("--watch"):
+                sys.stderr.write(f"{output.sanitize(warning)}\n")
         return reply
 
-    def print_note(self, sentence: str) -> None:
+    def print_note(self, message: str) -> None:
         """Print a remark about the text output to standard error; with --json, print nothing."""
         if not self.json:
-            sys.stderr.write(f"dnslbctl: {output.sanitize(sentence)}\n")
+            sys.stderr.write(f"dnslbctl: {output.sanitize(message)}\n")
 
-    def show(self, value: object, lines: Callable[[], Iterable[str]]) -> None:
-        """Print `value` as JSON if --json was given, otherwise the result of `lines`."""
+    def print_result(self, value: object, render_lines: Callable[[], Iterable[str]]) -> None:
+        """Print `value` as JSON if --json was given, otherwise the result of `render_lines`."""
         if self.json:
             streams.write_bytes(encode(value) + b"\n")
         else:
-            streams.print_lines(lines())
+            streams.print_lines(render_lines())
 
 
 def split_members(text: str) -> list[str]:
     """Return the unique addresses in `multi:///A,B,C`, raising ValueError if it is malformed."""
-    members = [part.strip() for part in text.removeprefix(MULTI_PREFIX).split(",")]
-    if not text.startswith(MULTI_PREFIX) or not all(members) or len(members) > MEMBERS_MAX:
+    addresses = [part.strip() for part in text.removeprefix(MULTI_PREFIX).split(",")]
+    if not text.startswith(MULTI_PREFIX) or not all(addresses) or len(addresses) > MEMBERS_MAX:
         raise ValueError(
             f"invalid value {text[:80]!r}; expected {MULTI_PREFIX}A,B,C with one address per member"
         )
-    for member in members:
-        split_address(member)
-    return list(dict.fromkeys(members))
+    for address in addresses:
+        split_address(address)
+    return list(dict.fromkeys(addresses))

@@ -114,19 +114,19 @@ def choose_instance(paths: list[str], timeout_s: float) -> Client:
     if len(paths) == 1:
         return Client(paths[0], timeout_s)
     instances: list[tuple[str, dict[str, Any]]] = []
-    failure = None
+    last_error = None
     for path in paths:
         try:
             instances.append((path, Client(path, min(timeout_s, PROBE_S)).get("/status").value))
         except Unreached as error:
-            failure = error
+            last_error = error
             if isinstance(error, Broken) or isinstance(error.__cause__, TimeoutError):
                 instances.append((path, _NOT_RESPONDING_INFO))
-    candidates = [one for one in instances if one[1].get("role") != "waiting"] or instances
+    candidates = [entry for entry in instances if entry[1].get("role") != "waiting"] or instances
     if not candidates:
-        raise failure or Unreached("cannot reach the daemon")
-    clusters = {status.get("cluster_id") for _, status in candidates}
-    if len(candidates) > 1 and (len(clusters) > 1 or None in clusters):
+        raise last_error or Unreached("cannot reach the daemon")
+    cluster_ids = {status.get("cluster_id") for _, status in candidates}
+    if len(candidates) > 1 and (len(cluster_ids) > 1 or None in cluster_ids):
         listing = "\n".join(
             f"  {path}  {status.get('instance_id')} ({status.get('election')})"
             for path, status in candidates

@@ -28,13 +28,13 @@ from dnslbctl.console.panes.selection import Selection
 from dnslbctl.console.recovery_advice import RecoveryAdvisor
 from dnslbctl.console.rows import CLEAR, EXTEND_LABEL, RELEASE, REPAIR, RESUME, SYNC, RowFormatter
 from dnslbctl.console.screens.form import FetchDefault, FormScreen
-from dnslbctl.console.screens.page import FetchPage, Page
+from dnslbctl.console.screens.page import FetchPage, TextPageScreen
 from dnslbctl.console.screens.recovery_commands import RecoveryCommandsScreen
 from dnslbctl.console.terminal.styles import TextStyler
 from dnslbctl.pages.alerts import rejected_change_ids
 from dnslbctl.pages.overrides import overrides_page
 from dnslbctl.pages.why import why_page
-from dnslbctl.state.viewmodel import EndpointRow, Key
+from dnslbctl.state.viewmodel import EndpointRow, RowKey
 from dnslbctl.text.output import Line, Terminal, sanitize
 
 PALETTE_COMMANDS = (
@@ -77,7 +77,7 @@ class CommandActions:
         self,
         app: App[None],
         feed: StateFeed,
-        lists: PaneLists,
+        pane_lists: PaneLists,
         formatter: RowFormatter,
         styler: TextStyler,
         repaint: Callable[[], None],
@@ -87,7 +87,7 @@ class CommandActions:
     ) -> None:
         self._app = app
         self._feed, self._model = feed, feed.model
-        self._lists, self._selection = lists, Selection(lists, formatter)
+        self._lists, self._selection = pane_lists, Selection(pane_lists, formatter)
         self._rows, self._styler = formatter, styler
         self._repaint, self._notify = repaint, notify
         self._read_only = read_only
@@ -162,7 +162,7 @@ class CommandActions:
         afterwards.
         """
 
-        async def fetch() -> None:
+        async def fetch_until_current() -> None:
             while self._is_preview_outdated:
                 self._is_preview_outdated = False
                 await self.fetch_previews(screen.form)
@@ -172,34 +172,34 @@ class CommandActions:
         self._is_preview_outdated = True
         if not self._is_fetching_preview:
             self._is_fetching_preview = True
-            background.start(self._app, fetch)
+            background.spawn(self._app, fetch_until_current)
 
     async def _open_for_endpoints(
         self,
-        single_form: Callable[[Key, EndpointRow], Form | str],
-        bulk_form: Callable[[Sequence[Key]], Form],
+        make_single_form: Callable[[RowKey, EndpointRow], Form | str],
+        make_bulk_form: Callable[[Sequence[RowKey]], Form],
     ) -> None:
         """Open the form for one endpoint or for several, depending on the selection.
 
-        `single_form` returns either the form or a message that explains why there is none.
+        `make_single_form` returns either the form or a message that explains why there is none.
         """
         if not self._check_can_send_commands():
             return
         keys = self._selection.target_endpoints()
-        row = self._model.find(keys[0]) if len(keys) == 1 else None
+        row = self._model.find_endpoint(keys[0]) if len(keys) == 1 else None
         if len(keys) > MARKED_MAX:
             self._notify(f"{len(keys)} endpoints selected; the limit is {MARKED_MAX} per command")
         elif len(keys) > 1:
-            await self.open_form(bulk_form(keys))
+            await self.open_form(make_bulk_form(keys))
         elif row is None:
             self._notify("select an endpoint first (press 2 for Endpoints)")
-        elif isinstance(form := single_form(keys[0], row), str):
+        elif isinstance(form := make_single_form(keys[0], row), str):
             self._notify(form)
         else:
             await self.open_form(form)
 
     async def action_drain(self) -> None:
-        def single_form(key: Key, row: EndpointRow) -> Form:
+        def single_form(key: RowKey, row: EndpointRow) -> Form:
             if (drain := row.override) and drain["kind"] == "drain" and "node" not in drain:
                 return active_overrides.active_drain_form(key, drain, self._model)
             return overrides.drain_form(key, row)
@@ -214,7 +214,7 @@ class CommandActions:
         await self._open_for_endpoints(overrides.force_form, bulk.force_form)
 
     async def action_clear(self) -> None:
-        def single_form(key: Key, row: EndpointRow) -> Form | str:
+        def single_form(key: RowKey, row: EndpointRow) -> Form | str:
             if row.override is None:
                 return "this endpoint has no override to clear"
             if node := row.override.get("node"):
@@ -260,8 +260,8 @@ class CommandActions:
             SYNC: self.action_sync,
             REPAIR: self.action_repair,
         }
-        if alert is not None and (other := actions.get(self._rows.action_label(alert))) is not None:
-            await other()
+        if alert is not None and (func := actions.get(self._rows.action_label(alert))) is not None:
+            await func()
             return
         if alert is not None and alert["kind"] == approvals.HELD_RETURN:
             await self.open_form(approvals.republish_form(alert))
@@ -269,18 +269,18 @@ class CommandActions:
         if alert is not None:
             targets = self._model.held_changes_of_alert(alert)
         else:
-            marked = self._lists.marks["changes"].keys if self._lists.active == "changes" else {}
-            targets = self._held_changes(marked) or self._held_changes([self._selection.key()])
-        held = [c for c in self._model.changes if c["state"] == "held"]
+            marks = self._lists.marks["changes"].keys if self._lists.active == "changes" else {}
+            targets = self._held_changes(marks) or self._held_changes([self._selection.row_key()])
+        holds = [c for c in self._model.changes if c["state"] == "held"]
         if len(targets) > 1:
             title = "" if alert is None else alert["sentence"]
             await self.open_form(approvals.bulk_approval_form(title, targets))
-        elif not targets and (self._lists.active in ("now", "changes") or not held):
+        elif not targets and (self._lists.active in ("now", "changes") or not holds):
             self._notify(
-                "the selected row has no held change" if held else "no change is awaiting approval"
+                "the selected row has no held change" if holds else "no change is awaiting approval"
             )
         else:
-            await self.open_form(approvals.approval_form((targets or held)[0], self._model))
+            await self.open_form(approvals.approval_form((targets or holds)[0], self._model))
 
     def _held_changes(self, keys: Iterable[object]) -> list[messages.Change]:
         return [change for key in keys if (change := self._model.held_change(str(key)))]
@@ -300,7 +300,7 @@ class CommandActions:
         else:
             self._notify("select an alert first (press 1 for alerts)")
             return
-        lines: list[Line] = [[(sanitize(sentence), "")] for sentence in texts]
+        lines: list[Line] = [[(sanitize(text), "")] for text in texts]
         await self._app.push_screen(RecoveryCommandsScreen(self._styler, lines, steps, self.copy))
 
     def copy(self, text: str) -> None:
@@ -342,7 +342,7 @@ class CommandActions:
         """
         body = {"command": "get_configuration", "arguments": []}
         try:
-            reply = await self._feed.client.post(membership.TARGET, body)
+            reply = await self._feed.client.post(membership.RAFT_PATH, body)
         except Failed:
             # The index could not be fetched, so the form keeps its default of 0, which makes the
             # command unconditional.
@@ -396,26 +396,26 @@ class CommandActions:
             self._notify("select a load balancer, endpoint or change first")
             return
 
-        async def fetch(width: int) -> Text:
+        async def fetch_page(width: int) -> Text:
             reply = await self._feed.client.get(f"/why/{quote(name)}")
             rejected = rejected_change_ids(self._model.status)
             return self._render_cli_page(
                 lambda terminal: why_page(reply.value, reply.at, terminal, rejected=rejected), width
             )
 
-        await self.open_page(f"$ dnslbctl why {shlex.quote(sanitize(name))}", fetch)
+        await self.open_page(f"$ dnslbctl why {shlex.quote(sanitize(name))}", fetch_page)
 
-    async def open_page(self, title: str, fetch: FetchPage) -> None:
-        await self._app.push_screen(Page(self._styler.displayable(title), fetch))
+    async def open_page(self, title: str, fetch_page: FetchPage) -> None:
+        await self._app.push_screen(TextPageScreen(self._styler.displayable(title), fetch_page))
 
     async def action_overrides(self) -> None:
-        async def fetch(width: int) -> Text:
+        async def fetch_page(width: int) -> Text:
             reply = await self._feed.client.get("/overrides")
             return self._render_cli_page(lambda t: overrides_page(reply.value, reply.at, t), width)
 
-        await self.open_page("$ dnslbctl overrides", fetch)
+        await self.open_page("$ dnslbctl overrides", fetch_page)
 
-    def _render_cli_page(self, page: Callable[[Terminal], list[str]], width: int) -> Text:
+    def _render_cli_page(self, render_page: Callable[[Terminal], list[str]], width: int) -> Text:
         """Render a page exactly as the corresponding `dnslbctl` command prints it."""
         terminal = Terminal(width=width, colour=self._styler.colour, unicode=self._styler.unicode)
-        return Text.from_ansi(self._styler.displayable("\n".join(page(terminal))))
+        return Text.from_ansi(self._styler.displayable("\n".join(render_page(terminal))))

@@ -44,11 +44,11 @@ from dnslbctl.console.panes.selection import Selection
 from dnslbctl.console.rows import RowFormatter
 from dnslbctl.console.screens.base import BaseScreen
 from dnslbctl.console.screens.form import FormScreen
-from dnslbctl.console.screens.page import Page
+from dnslbctl.console.screens.page import TextPageScreen
 from dnslbctl.console.screens.recovery_commands import RecoveryCommandsScreen
 from dnslbctl.console.terminal import screen_export, theme
 from dnslbctl.console.terminal.diff_writer import DiffingDriver
-from dnslbctl.console.terminal.styles import DARK, TextStyler
+from dnslbctl.console.terminal.styles import DARK_PALETTE, TextStyler
 from dnslbctl.console.terminal.toast_race_workaround import ToastNotification
 from dnslbctl.console.widgets.rowlist import CursorMoved, HeadingClicked, RowList, RowOpened
 from dnslbctl.text.output import Terminal, sanitize
@@ -128,12 +128,12 @@ class Console(App[None]):
         read_only: bool = False,
     ) -> None:
         # Without colours, also use the terminal's own background.
-        super().__init__(ansi_color=None if terminal.colour else True)
+        super().__init__(ansi_color=None if terminal.has_colour else True)
         self.feed = feed = StateFeed(client, clock)
         self.model = feed.model
         self.rows = rows = RowFormatter(self.model, terminal)
         self.styler = styler = TextStyler(
-            colour=terminal.colour, unicode=terminal.unicode, light=terminal.light_theme
+            colour=terminal.has_colour, unicode=terminal.unicode, light=terminal.light_theme
         )
         self.lists = lists = PaneLists(rows, styler, clock)
         self.selection = Selection(lists, rows)
@@ -148,7 +148,7 @@ class Console(App[None]):
         self._changed_parts: set[str] = set()
         """The parts of the view model that have changed since the last repaint."""
         self._painted_at = -REPAINT_INTERVAL_S
-        self._paint_due = False
+        self._is_paint_scheduled = False
         self._votes_timer: Timer | None = None
         self._last_notification = ("", 0.0)
         """The last notification shown, and when."""
@@ -164,7 +164,7 @@ class Console(App[None]):
         return self.pane_layout.compose()
 
     def get_theme_variable_defaults(self) -> dict[str, str]:
-        return theme.css_variables(DARK)
+        return theme.css_variables(DARK_PALETTE)
 
     def watch_theme(self, name: str) -> None:
         """Apply the theme that the user chose in the command palette."""
@@ -174,9 +174,9 @@ class Console(App[None]):
             self.pane_layout.lay_out()
 
     def on_mount(self) -> None:
-        for app_theme in theme.themes():
+        for app_theme in theme.build_themes():
             self.register_theme(app_theme)
-        self.theme = theme.name_of(self.styler.palette)
+        self.theme = theme.theme_name_of(self.styler.palette)
         self.set_class(not self.styler.unicode, "ascii")
         self.pane_layout.action_pane(self.lists.active)
         if not self.is_headless:
@@ -184,7 +184,7 @@ class Console(App[None]):
                 asyncio.get_running_loop().add_signal_handler(signum, self.exit)
         # After ctrl+z and fg the terminal is blank, but Textual only redraws what changed.
         self.app_resume_signal.subscribe(self, lambda _: self.refresh())
-        background.start(self, partial(self.feed.follow, self._apply_event, self.paint), "follow")
+        background.spawn(self, partial(self.feed.follow, self._apply_event, self.paint), "follow")
         self.set_interval(AGE_REFRESH_S, self.paint)
         self.set_interval(VOTES_REFRESH_S, self.pane_layout.refresh_votes)
 
@@ -211,17 +211,17 @@ class Console(App[None]):
         timeout = self.NOTIFICATION_TIMEOUT if timeout is None else timeout
         self.post_message(Notify(ToastNotification(message, title, severity, timeout, markup)))
 
-    def _notify_once(self, sentence: str) -> None:
+    def _notify_once(self, message: str) -> None:
         """Show a notification, unless the same one is still visible.
 
         Otherwise holding a key down would fill the screen with copies.
         """
         now = self._clock()
         last_sentence, notified_at = self._last_notification
-        if last_sentence == sentence and now - notified_at < self.NOTIFICATION_TIMEOUT:
+        if last_sentence == message and now - notified_at < self.NOTIFICATION_TIMEOUT:
             return
-        self._last_notification = (sentence, now)
-        self.notify(self.styler.displayable(sentence), severity="warning", markup=False)
+        self._last_notification = (message, now)
+        self.notify(self.styler.displayable(message), severity="warning", markup=False)
 
     # ----------------------------------------------------------------------------------------- keys
 
@@ -231,7 +231,7 @@ class Console(App[None]):
             action, parameters = str(parameters[0]), parameters[1:]
         if len(self.screen_stack) > 1:
             is_save = parameters == ("save",) and isinstance(
-                self.screen, Page | RecoveryCommandsScreen
+                self.screen, TextPageScreen | RecoveryCommandsScreen
             )
             return is_save or action not in _MAIN_SCREEN_ACTIONS
         return action != ("key" if isinstance(self.focused, Input) else "keep_filter")
@@ -242,7 +242,7 @@ class Console(App[None]):
 
     async def action_key(self, action: str, *parameters: object) -> None:
         """Run a key's action, unless the selected row changed just before the key was pressed."""
-        if action in _ROW_ACTIONS and self.lists.active_rows.has_jumped():
+        if action in _ROW_ACTIONS and self.lists.active_rows.consume_row_shift():
             self._notify_once(
                 "the selection just moved to another row; check it and press the key again"
             )
@@ -260,24 +260,24 @@ class Console(App[None]):
 
     def _apply_event(self, event: dict[str, Any]) -> None:
         """Apply one event to the view model, and schedule a repaint."""
-        is_first = bool(self.feed.offline) or not self.model.has_data
-        changed_parts = self.feed.apply(event)
+        is_first_event = bool(self.feed.offline) or not self.model.has_data
+        changed_parts = self.feed.apply_event(event)
         if "row" in event:
             self.rows.forget_events()
         self._changed_parts |= changed_parts
-        if is_first or "names" in changed_parts or "agents" in changed_parts:
+        if is_first_event or "names" in changed_parts or "agents" in changed_parts:
             self.pane_layout.lay_out()
         elif self._clock() - self._painted_at >= REPAINT_INTERVAL_S:
             self.paint()
-        elif not self._paint_due:
-            self._paint_due = True
+        elif not self._is_paint_scheduled:
+            self._is_paint_scheduled = True
             self.set_timer(REPAINT_INTERVAL_S, self.paint)
 
     def paint(self) -> None:
         """Repaint everything visible that has changed."""
         if not self.is_running:
             return  # A timer or an event can arrive while the widgets are being removed.
-        self._paint_due = False
+        self._is_paint_scheduled = False
         self._painted_at = self._clock()
         changed_parts, self._changed_parts = self._changed_parts, set()
         self.pane_layout.paint(changed_parts, is_covered=len(self.screen_stack) > 1)
@@ -330,7 +330,7 @@ class Console(App[None]):
 
     @on(HeadingClicked)
     def _sort_by(self, event: HeadingClicked) -> None:
-        self.lists.sort_by(str(event.rows.id), event.column)
+        self.lists.sort_by(str(event.row_list.id), event.column)
 
     @on(Input.Changed, "#words")
     def _filter_changed(self, event: Input.Changed) -> None:
@@ -364,7 +364,7 @@ class Console(App[None]):
             return
         self.pane_layout.paint_details()
         self.pane_layout.paint_key_bar()
-        if event.rows.id == "endpoints":
+        if event.row_list.id == "endpoints":
             if self._votes_timer is not None:
                 self._votes_timer.stop()
             self._votes_timer = self.set_timer(VOTES_FETCH_DELAY_S, self.pane_layout.refresh_votes)
@@ -372,7 +372,7 @@ class Console(App[None]):
     @on(RowOpened)
     async def _on_row_opened(self, event: RowOpened) -> None:
         key: Any = event.key
-        match event.rows.id:
+        match event.row_list.id:
             case "now":
                 await self._jump_to_alert_subject(key)
             case "endpoints" if isinstance(key, str):
@@ -382,7 +382,7 @@ class Console(App[None]):
             case pane:
                 title = str(pane).capitalize().removesuffix("s")
                 await self._open_text(
-                    title, self.styler.text(self.pane_layout.page_of(str(pane), key))
+                    title, self.styler.text(self.pane_layout.detail_page_lines(str(pane), key))
                 )
 
     async def _jump_to_alert_subject(self, key: tuple[str, str]) -> None:
@@ -407,17 +407,17 @@ class Console(App[None]):
         self.lists.select_for_alert(pane, row_key, alert_key)
 
     async def _open_text(self, title: str, text: Text) -> None:
-        async def fetch(_: int) -> Text:
+        async def fetch_page(_: int) -> Text:
             return text
 
-        await self.commands.open_page(title, fetch)
+        await self.commands.open_page(title, fetch_page)
 
     async def _open_endpoint(self, key: tuple[str, str]) -> None:
-        async def fetch(_: int) -> Text:
+        async def fetch_page(_: int) -> Text:
             votes = await self.feed.fetch_votes(key) or details.NO_VOTES
             return self.styler.text(details.endpoint_details(self.rows, key, votes))
 
-        await self.commands.open_page("Endpoint", fetch)
+        await self.commands.open_page("Endpoint", fetch_page)
 
     async def action_palette(self) -> None:
         if len(self.screen_stack) == 1:

@@ -8,7 +8,7 @@ from typing import Any
 from textual.dom import DOMNode
 
 
-def start(node: DOMNode, work: Callable[[], Awaitable[None]], group: str = "") -> None:
+def spawn(node: DOMNode, work: Callable[[], Awaitable[None]], group: str = "") -> None:
     """Run `work` in a Textual worker, cancelling the previous worker of the same named `group`.
 
     `work` is a callable rather than a coroutine, because a coroutine that is cancelled before it

@@ -39,7 +39,7 @@ class Column:
     """
 
 
-def columns(pane: str, formatter: RowFormatter, width: int) -> Sequence[Column]:
+def pane_columns(pane: str, formatter: RowFormatter, width: int) -> Sequence[Column]:
     """Return the columns of a pane that is `width` cells wide.
 
     For the endpoints pane, this also sets `rows.minutes` and `rows.has_agent_columns`.
@@ -54,15 +54,15 @@ def columns(pane: str, formatter: RowFormatter, width: int) -> Sequence[Column]:
         case "endpoints":
             return _endpoint_columns(formatter, width)
         case "members":
-            return _MEMBERS
+            return _MEMBER_COLUMNS
         case "changes":
-            wide = Column("record", 0, weight=2) if width >= 100 else Column("record", 20)
-            return (Column("state", 12), wide, Column("change", 0, weight=3), Column("when", 16, 1))
+            col = Column("record", 0, weight=2) if width >= 100 else Column("record", 20)
+            return (Column("state", 12), col, Column("change", 0, weight=3), Column("when", 16, 1))
         case _:
             return (Column("time UTC", 8), Column("kind", 11, 1), Column("event", 0, is_prose=True))
 
 
-_MEMBERS = (
+_MEMBER_COLUMNS = (
     Column("member", 0),
     Column("role", 9),
     Column("voting", 8, 3),
@@ -77,21 +77,21 @@ _MEMBERS = (
 
 def _endpoint_columns(rows: RowFormatter, width: int) -> Sequence[Column]:
     agents = [agent["name"] for agent in rows.model.agents]
-    rows.minutes = next(count for count, least in _HISTORY_MINUTES_BY_WIDTH if width >= least)
+    rows.minutes = next(minutes for minutes, cutoff in _HISTORY_MINUTES_BY_WIDTH if width >= cutoff)
     heads = [_agent_heading(name, agents, "…" if rows.terminal.unicode else "~") for name in agents]
-    votes = [Column(heading, max(len(heading), 6)) for heading in heads]
-    spare_width = width - _WIDTH_WITHOUT_VOTES - sum([column.width + 2 for column in votes])
+    vote_columns = [Column(heading, max(len(heading), 6)) for heading in heads]
+    spare_width = width - _WIDTH_WITHOUT_VOTES - sum([column.width + 2 for column in vote_columns])
     rows.has_agent_columns = len(agents) <= AGENT_COLUMNS_MAX and spare_width >= 0
     if not rows.has_agent_columns:
         title = "vote" if len(agents) == 1 else "votes"
-        votes = [Column(title, max(len(agents), len(title)), 3)]
+        vote_columns = [Column(title, max(len(agents), len(title)), 3)]
     title = f"down, {rows.minutes}m" if rows.minutes > 8 else f"{rows.minutes} min"
-    history = [Column(title, rows.minutes, 2)] * rows.model.has_history
+    history_columns = [Column(title, rows.minutes, 2)] * rows.model.has_history
     return (
         Column("endpoint", 0, min_width=_ENDPOINT_WIDTH_MIN),
         Column("state", 13),
-        *votes,
-        *history,
+        *vote_columns,
+        *history_columns,
         Column("dns", 11),
         Column("age", 4, 1, True),
     )

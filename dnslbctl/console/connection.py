@@ -48,17 +48,17 @@ class DaemonConnection:
     async def get(self, target: str) -> Reply:
         """Send a GET request; see `Client.get`."""
         client = self._client
-        return await _in_thread(lambda: client.get(target))
+        return await _run_in_thread(lambda: client.get(target))
 
-    async def post(self, target: str, value: object, wait_s: float = 0.0) -> Reply:
+    async def post(self, target: str, body: object, wait_s: float = 0.0) -> Reply:
         """Send a POST request, unless the console is read-only; see `Client.post`."""
         if self._read_only:
             raise Refused("this console is read-only")
         client = self._client
         if target == "/commands":
             command = IssuedCommand()
-            return await _in_thread(lambda: command.post(client, value, wait_s))
-        return await _in_thread(lambda: client.post(target, value, wait_s))
+            return await _run_in_thread(lambda: command.post(client, body, wait_s))
+        return await _run_in_thread(lambda: client.post(target, body, wait_s))
 
     async def watch(self) -> AsyncGenerator[dict[str, Any], None]:
         """Yield the events of the daemon's watch stream; see `Client.watch`.
@@ -70,10 +70,10 @@ class DaemonConnection:
         connect_s = min(client.timeout_s, PROBE_S) if len(self._clients) > 1 else None
         events = client.watch(connect_s)
         while True:
-            yield await _in_thread(lambda: next(events))
+            yield await _run_in_thread(lambda: next(events))
 
 
-async def _in_thread(call: Callable[[], T]) -> T:
+async def _run_in_thread(blocking_call: Callable[[], T]) -> T:
     """Run a blocking call in a daemon thread, and return its result or raise its exception.
 
     Unlike an executor's thread, a daemon thread does not delay program exit. That matters because a
@@ -88,13 +88,13 @@ async def _in_thread(call: Callable[[], T]) -> T:
 
     def run() -> None:
         try:
-            result = call()
+            result = blocking_call()
         except Exception as error:  # noqa: BLE001 - it is raised again where it is awaited
-            outcome = partial(future.set_exception, error)
+            set_outcome = partial(future.set_exception, error)
         else:
-            outcome = partial(future.set_result, result)
+            set_outcome = partial(future.set_result, result)
         with suppress(RuntimeError):  # Raised if the event loop is already closed.
-            loop.call_soon_threadsafe(settle, outcome)
+            loop.call_soon_threadsafe(settle, set_outcome)
 
     threading.Thread(target=run, daemon=True).start()
     return await future

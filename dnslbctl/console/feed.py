@@ -10,7 +10,7 @@ from typing import Any
 from dnslbctl.client import Broken, Failed, query
 from dnslbctl.console.connection import DaemonConnection
 from dnslbctl.console.panes import details, header_content
-from dnslbctl.state.viewmodel import Key, ViewModel
+from dnslbctl.state.viewmodel import RowKey, ViewModel
 
 RETRY_S, RETRY_S_MAX = 0.25, 4.0
 
@@ -42,36 +42,36 @@ class StateFeed:
         self, on_event: Callable[[dict[str, Any]], None], on_disconnect: Callable[[], None]
     ) -> None:
         """Pass the daemon's events to `on_event` forever, reconnecting with exponential backoff."""
-        delay = RETRY_S
+        delay_s = RETRY_S
         while True:
             try:
                 async with aclosing(self.client.watch()) as events:
                     async for event in events:
                         on_event(event)
-                        delay = RETRY_S
+                        delay_s = RETRY_S
             except Failed as error:
                 self.offline = str(error)
                 on_disconnect()
                 self.client.switch_to_next_daemon()
-            await asyncio.sleep(delay)
-            delay = min(delay * 2, RETRY_S_MAX)
+            await asyncio.sleep(delay_s)
+            delay_s = min(delay_s * 2, RETRY_S_MAX)
 
-    def apply(self, event: dict[str, Any]) -> frozenset[str]:
+    def apply_event(self, event: dict[str, Any]) -> frozenset[str]:
         """Apply one event to the view model, and return the names of the parts that changed."""
         try:
-            changed_parts = self.model.apply(event)
+            changed_parts = self.model.apply_event(event)
         except (LookupError, TypeError, ValueError, AttributeError) as error:
             raise Broken(self.client.path, "sent a malformed event") from error
         self._last_event_at, self.offline = self._clock(), ""
         return changed_parts
 
-    async def fetch_votes(self, key: Key) -> details.Votes | None:
+    async def fetch_votes(self, key: RowKey) -> details.Votes | None:
         try:
             reply = await self.client.get("/endpoints" + query(lb=key[0], called=key[1]))
         except Failed:
             # Ignore the error: the pane still shows the votes, only without the agents' messages.
             return None
-        row = self.model.find(key)
+        row = self.model.find_endpoint(key)
         for endpoint in reply.value:
             if row is not None and endpoint["address"] == row.address:
                 return endpoint["votes"]  # type: ignore[no-any-return]

@@ -29,7 +29,7 @@ _COMMAND_KEYS = (
     ("a  n", "add a voter; add a non-voter"),
     ("t  m  r", "transfer leadership; demote; remove"),
 )
-_MARKS = (
+_SYMBOL_LEGEND = (
     ("good", "ok", "up, done"),
     ("bad", "bad", "down, failed, critical"),
     ("warn", "warn", "degraded, warning, catching up"),
@@ -55,14 +55,14 @@ def help_text(styler: TextStyler) -> Text:
         _COMMAND_KEYS,
     )
     text.append("Symbols\n", styler.style("bold"))
-    for name, tone, meaning in _MARKS:
-        sign = _SYMBOLS[name][0 if styler.unicode else 1]
-        text.append(f"  {sign}           ", styler.style(tone))
+    for name, tone, meaning in _SYMBOL_LEGEND:
+        symbol = _SYMBOLS[name][0 if styler.unicode else 1]
+        text.append(f"  {symbol}           ", styler.style(tone))
         text.append(f"{meaning}\n")
     sample_sparkline = sparkline.health_sparkline((1, 0.5, 0), styler.unicode)
-    no_data = sparkline.health_sparkline((None,), styler.unicode)
+    no_data_symbol = sparkline.health_sparkline((None,), styler.unicode)
     text.append(f"  {sample_sparkline:12}", styler.style("warn"))
-    text.append(f"share of down votes per minute; {no_data} means no data")
+    text.append(f"share of down votes per minute; {no_data_symbol} means no data")
     return text
 
 

@@ -34,10 +34,10 @@ def run(clients: Sequence[Client], terminal: Terminal, *, read_only: bool = Fals
     console.run()
     if console.fatal_exception is None:
         return 0
-    frames = "".join(traceback.format_tb(console.fatal_exception.__traceback__))
-    kind = type(console.fatal_exception).__name__
+    stack_text = "".join(traceback.format_tb(console.fatal_exception.__traceback__))
+    name = type(console.fatal_exception).__name__
     sys.stderr.write(
-        f"{frames}dnslbctl: the console crashed ({kind}). This is a bug; please report it. The "
+        f"{stack_text}dnslbctl: the console crashed ({name}). This is a bug; please report it. The "
         "daemon is not affected, and dnslbctl status still works\n"
     )
     return 1
@@ -53,8 +53,8 @@ def _exit_on_hangup() -> None:
     # poll always reports a hang-up, even with an empty event mask
     poll.register(sys.stdin.fileno(), 0)
 
-    def wait() -> None:
+    def wait_for_hangup() -> None:
         poll.poll()
         os._exit(EXIT_HANGUP)
 
-    threading.Thread(target=wait, name="hang-up", daemon=True).start()
+    threading.Thread(target=wait_for_hangup, name="hang-up", daemon=True).start()

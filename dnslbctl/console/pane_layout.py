@@ -30,7 +30,7 @@ from dnslbctl.console.widgets.styled_text import StyledText
 from dnslbctl.console.widgets.text_input import TextInput
 from dnslbctl.pages.headline import headline
 from dnslbctl.pages.overview import client_impact_lines, overview
-from dnslbctl.state.viewmodel import Key
+from dnslbctl.state.viewmodel import RowKey
 from dnslbctl.text.output import Line, sanitize
 
 WIDE_COLUMNS, TALL_LINES, ROOMY_LINES = 130, 36, 30
@@ -38,7 +38,7 @@ WIDE_COLUMNS, TALL_LINES, ROOMY_LINES = 130, 36, 30
 
 Showing all panes needs `WIDE_COLUMNS` and `TALL_LINES`; endpoint details need `ROOMY_LINES`.
 """
-CONTAINERS = {
+PANES_BY_CONTAINER = {
     "left": ("now", "endpoints"),
     "right": ("members", "changes"),
     "sides": ("now", "endpoints", "members", "changes"),
@@ -68,10 +68,10 @@ class PaneLayout:
         self._bar_renderer = BarRenderer(formatter, styler, read_only=read_only)
         self._is_zoomed = self._is_wide = False
         self._arrangement: tuple[bool, str, bool] | None = None
-        self._votes: dict[Key, details.Votes] = {}
+        self._votes: dict[RowKey, details.Votes] = {}
         """The detailed votes on the endpoint for which they were last fetched."""
-        bars = ("header", "tabs", "banner", "keys")
-        self._bars = {name: StyledText(styler, name=name, classes="bar") for name in bars}
+        bar_names = ("header", "tabs", "banner", "keys")
+        self._bars = {name: StyledText(styler, name=name, classes="bar") for name in bar_names}
         self._summary = StyledText(styler, name="summary")
         self._summary.border_title = "Summary"
 
@@ -115,10 +115,10 @@ class PaneLayout:
         for name, pane in self._lists.panes.items():
             pane.set_class(name == self._lists.active, "active")
             pane.detail.display = self._has_detail(name)
-        for side, panes in CONTAINERS.items():
+        for side, panes in PANES_BY_CONTAINER.items():
             self.screen.query_one(f"#{side}").set_class(self._lists.active in panes, "active")
-        self._lists.panes["now"].rows.wraps = is_wide
-        self._lists.panes["events"].rows.wraps = True
+        self._lists.panes["now"].rows.wraps_text = is_wide
+        self._lists.panes["events"].rows.wraps_text = True
         self._size_panes()
         if self._model.has_data:
             # Repaint now, or a pane that becomes visible would briefly show outdated details.
@@ -135,26 +135,26 @@ class PaneLayout:
             for pane in panes.values():
                 pane.styles.height = "1fr"
             return
-        lines = self.screen.query_one("#panes").size.height
-        agents = min(len(self._model.agents), AGENT_COLUMNS_MAX)
-        alerts = panes["now"].full_height(lines, 3)
+        total_height = self.screen.query_one("#panes").size.height
+        agent_count = min(len(self._model.agents), AGENT_COLUMNS_MAX)
+        alerts_height = panes["now"].full_height(total_height, 3)
         left_demands = [
-            HeightDemand(min(alerts, lines // 3), alerts),
-            HeightDemand(12, panes["endpoints"].full_height(lines, agents + 2)),
+            HeightDemand(min(alerts_height, total_height // 3), alerts_height),
+            HeightDemand(12, panes["endpoints"].full_height(total_height, agent_count + 2)),
         ]
-        members = panes["members"].full_height(lines)
-        right = [
+        members_height = panes["members"].full_height(total_height)
+        demands = [
             HeightDemand(4, self._summary.line_count + 2),
-            HeightDemand(min(members, lines // 2), members),
-            HeightDemand(8, panes["changes"].full_height(lines, 6)),
+            HeightDemand(min(members_height, total_height // 2), members_height),
+            HeightDemand(8, panes["changes"].full_height(total_height, 6)),
         ]
         # Events get a fifth of the screen, and whatever the other panes leave unused.
-        needed_lines = max(sum(demand.full for demand in side) for side in (left_demands, right))
-        events = max(lines // 5, lines - needed_lines)
+        needed_lines = max(sum(demand.full for demand in side) for side in (left_demands, demands))
+        events_height = max(total_height // 5, total_height - needed_lines)
         heights = [
-            *allocate_heights(lines - events, left_demands),
-            *allocate_heights(lines - events, right),
-            events,
+            *allocate_heights(total_height - events_height, left_demands),
+            *allocate_heights(total_height - events_height, demands),
+            events_height,
         ]
         now, endpoints, *other_panes = panes.values()
         for box, height in zip((now, endpoints, self._summary, *other_panes), heights, strict=True):
@@ -255,20 +255,20 @@ class PaneLayout:
         width = self.screen.size.width
         uses_raft = self._model.has_data and self._model.status["election"] == "raft"
         alert = self._selection.alert()
-        step = REPAIR if self._feed.offline else self._rows.action_label(alert) if alert else ""
-        if self._read_only and step != REPAIR:
-            step = ""
-        pane = self._lists.active
-        marked = len(self._lists.marks.get(pane, ()))
-        keys = self._bar_renderer.key_bar(
+        action = REPAIR if self._feed.offline else self._rows.action_label(alert) if alert else ""
+        if self._read_only and action != REPAIR:
+            action = ""
+        pane_name = self._lists.active
+        marked_count = len(self._lists.marks.get(pane_name, ()))
+        key_bar_text = self._bar_renderer.key_bar(
             width,
-            pane,
+            pane_name,
             is_online=not self._feed.offline,
             uses_raft=uses_raft,
-            step=step,
-            marked=marked,
+            step=action,
+            marked=marked_count,
         )
-        self._bars["keys"].show_text(keys)
+        self._bars["keys"].show_text(key_bar_text)
 
     def paint_details(self) -> None:
         for name, pane in self._lists.panes.items():
@@ -285,9 +285,9 @@ class PaneLayout:
         key = pane.rows.key
         is_visible = pane.detail.display and self._is_visible("endpoints")
         if is_visible and isinstance(key, tuple) and not self._feed.offline:
-            background.start(self.screen.app, partial(self._show_votes, key), "votes")
+            background.spawn(self.screen.app, partial(self._show_votes, key), "votes")
 
-    async def _show_votes(self, key: Key) -> None:
+    async def _show_votes(self, key: RowKey) -> None:
         votes = await self._feed.fetch_votes(key)
         if votes is not None and self._lists.panes["endpoints"].rows.key == key:
             self._votes = {key: votes}
@@ -297,12 +297,12 @@ class PaneLayout:
         """Return the overview that a large terminal shows in a box of its own."""
         model = self._model
         detail = sanitize(headline(model.status, model.members).detail)
-        status: list[Line] = []
+        status_lines: list[Line] = []
         # Show the headline's explanation only if no alerts are listed, because the alerts already
         # explain the status.
         if detail and not self._lists.panes["now"].rows.keys:
-            status = [[(f"{'status':12}", "dim"), (detail, "")]]
-        return [*status, *self._impact_lines(), *self._overview_lines()]
+            status_lines = [[(f"{'status':12}", "dim"), (detail, "")]]
+        return [*status_lines, *self._impact_lines(), *self._overview_lines()]
 
     def _overview_lines(self) -> list[Line]:
         return overview(self._model, self._rows, is_stale=bool(self._feed.offline))
@@ -310,7 +310,7 @@ class PaneLayout:
     def _impact_lines(self) -> list[Line]:
         return client_impact_lines(self._model, self._rows, is_stale=bool(self._feed.offline))
 
-    def page_of(self, pane: str, key: Any) -> list[Line]:
+    def detail_page_lines(self, pane: str, key: Any) -> list[Line]:
         """Return the full-page details of a row, which for a member include its hidden columns."""
         member_lines = details.member_details(self._rows, key) if pane == "members" else []
         return [*member_lines, *self._detail_of(pane, key)]

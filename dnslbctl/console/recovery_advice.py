@@ -59,23 +59,23 @@ class RecoveryAdvisor:
                 stale_agents = [agent["name"] for agent in self.model.agents if not agent["fresh"]]
                 return self._agent_restart_steps(stale_agents[:_AGENTS_MAX])
             case "diagnose-agent":
-                return self._diagnose_agent(alert["subject"])
+                return self._agent_diagnosis_steps(alert["subject"])
             case "start-dns-server":
                 return self._start_server(alert["about"].get("server"))
             case "renew-certificate":
                 member = alert["subject"]
-                in_ca_directory = "in the directory where the cluster's certificates were created"
+                ca_location = "in the directory where the cluster's certificates were created"
                 on_member = (
                     f"on {self._name_with_host(member)}, with the file from the previous step"
                 )
                 return [
-                    _step(in_ca_directory, "dnslb", "cluster", "renew", member),
+                    _step(ca_location, "dnslb", "cluster", "renew", member),
                     _step(on_member, "dnslb", "cluster", "join", f"{member}.dnslb"),
                 ]
             case "compare-configuration" if not self.in_k8s:
                 return self._config_comparison_steps(alert["subject"])
             case "diagnose-name-server":
-                return self._diagnose_name_server(*alert["subject"].partition(" at ")[::2])
+                return self._name_server_diagnosis_steps(*alert["subject"].partition(" at ")[::2])
             case _ if command := alert["about"].get("command"):
                 purpose = alert["next"].removesuffix(command).rstrip(" :")
                 return [RecoveryStep(sanitize(purpose) or "here", sanitize(command))]
@@ -92,11 +92,11 @@ class RecoveryAdvisor:
             if subject in (name, endpoint.site) or subject.partition(" ")[0] == endpoint.address
         ]
         instance = status["leader"]["id"] if status["leader"] else status["instance_id"]
-        checks = dict.fromkeys(
+        check_commands = dict.fromkeys(
             _manual_check_command(endpoint) for _, endpoint in endpoints if endpoint.state == "down"
         )
         test_purpose = f"on {self._name_with_host(instance)}: test a failed endpoint"
-        steps = [_step(test_purpose, *check) for check in islice(checks, _ENDPOINTS_MAX)]
+        steps = [_step(test_purpose, *argv) for argv in islice(check_commands, _ENDPOINTS_MAX)]
         if endpoints:
             steps.append(_step("show each agent's vote", "dnslbctl", "why", endpoints[0][0]))
         return [*steps, self._logs_step(instance, "check the logs")]
@@ -107,13 +107,16 @@ class RecoveryAdvisor:
         `host` is where it runs, or "" for this machine.
         """
         name = self.model.status["instance_id"] if self.model.has_data else "dnslb"
-        where = f"on {host}" if host else "here"
+        label = f"on {host}" if host else "here"
         if self._is_pod(name):
-            steps = [self._start(name), self._logs_step(name, "check the logs for why it stopped")]
+            steps = [
+                self._start_step(name),
+                self._logs_step(name, "check the logs for why it stopped"),
+            ]
         else:
             steps = [
-                _step(f"{where}: start it", "systemctl", "start", "dnslb"),
-                _step(f"{where}: check the logs for why it stopped", *_journalctl_command("dnslb")),
+                _step(f"{label}: start it", "systemctl", "start", "dnslb"),
+                _step(f"{label}: check the logs for why it stopped", *_journalctl_command("dnslb")),
             ]
         for member in self.model.members:
             if member["id"] != name and not is_unreachable(member):
@@ -134,15 +137,15 @@ class RecoveryAdvisor:
             own_id = self.model.status["instance_id"]
             return [self._logs_step(own_id, "check the logs for connection errors between members")]
         steps = [
-            *(self._start(member_id) for member_id in down_ids),
+            *(self._start_step(member_id) for member_id in down_ids),
             self._logs_step(down_ids[0], "check the logs for a crash or connection errors"),
         ]
         if leader is not None:
-            removal = (
+            removal_purpose = (
                 f"only if {down_ids[0]} is permanently lost: remove it from the cluster (press 3, "
                 "then r)"
             )
-            steps.append(_step(removal, "dnslbctl", "raft", "remove-server", down_ids[0]))
+            steps.append(_step(removal_purpose, "dnslbctl", "raft", "remove-server", down_ids[0]))
         elif not self.in_k8s:
             steps += self._quorum_recovery_steps(down_ids)
         return steps
@@ -174,12 +177,12 @@ class RecoveryAdvisor:
         return [RecoveryStep(sanitize(on_leader), command), _step(on_member, "dnslbctl", "reload")]
 
     def _agent_restart_steps(self, names: Sequence[str]) -> list[RecoveryStep]:
-        steps = [self._start(name) for name in names]
+        steps = [self._start_step(name) for name in names]
         if names:
             steps.append(self._logs_step(names[0], "check the logs for why it is not reporting"))
         return steps
 
-    def _diagnose_agent(self, name: str) -> list[RecoveryStep]:
+    def _agent_diagnosis_steps(self, name: str) -> list[RecoveryStep]:
         """Return the steps to diagnose an agent that disagrees, probably because of its own
         network.
         """
@@ -200,18 +203,18 @@ class RecoveryAdvisor:
     def _start_server(self, server: str | None) -> list[RecoveryStep]:
         if server is None:
             return _bind_steps("the DNS server")
-        host, port = _address_of(server)
+        host, port = _split_host_port(server)
         steps, zones = _bind_steps(host), self.model.status["zones"]
         return steps + self._dig_step(host, port, zones[0]["name"], "SOA") if zones else steps
 
-    def _diagnose_name_server(self, zone: str, server: str) -> list[RecoveryStep]:
+    def _name_server_diagnosis_steps(self, zone: str, server: str) -> list[RecoveryStep]:
         """Return the steps to diagnose a name server that returns outdated records or does not
         respond.
         """
         zones = self.model.status["zones"]
         lags = (lag for entry in zones if entry["name"] == zone for lag in entry["lagging"])
         lag = next((lag for lag in lags if lag["server"] == server), None)
-        host, port = _address_of(server)
+        host, port = _split_host_port(server)
         missing_record = lag["names"][0].split() if lag and lag["names"] else [zone, "SOA"]
         steps = self._dig_step(host, port, *missing_record)
         if lag is None or lag["silent"]:
@@ -234,7 +237,7 @@ class RecoveryAdvisor:
         """Build a step to run on the host of a member or agent."""
         return _step(f"on {self._name_with_host(name)}: {purpose}", *argv)
 
-    def _start(self, name: str) -> RecoveryStep:
+    def _start_step(self, name: str) -> RecoveryStep:
         if self._is_pod(name):
             return _step(f"restart {name}", "kubectl", "-n", "dns", "delete", "pod", name)
         return self._step_on(name, "start it", "systemctl", "start", self._systemd_unit(name))
@@ -260,7 +263,7 @@ class RecoveryAdvisor:
         return next((m["address"] for m in self.model.members if m["id"] == name), None)
 
 
-def _address_of(server: str) -> tuple[str, str]:
+def _split_host_port(server: str) -> tuple[str, str]:
     """Extract the address and port from a name server's display name.
 
     Examples are `ns1.example.org (192.0.2.53)`, `192.0.2.53:5353` and `[2001:db8::1]:5353`.

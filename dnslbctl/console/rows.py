@@ -17,16 +17,16 @@ from dnslbctl.pages.alerts import rejected_change_ids, root_cause_alerts
 from dnslbctl.pages.changes import summarize_address_diff
 from dnslbctl.pages.endpoints import dns_differs_from_health, health_sparkline
 from dnslbctl.pages.events import event_message
-from dnslbctl.pages.members import role_of
-from dnslbctl.state.viewmodel import BalancerModel, EndpointRow, Key, ViewModel
+from dnslbctl.pages.members import display_role
+from dnslbctl.state.viewmodel import BalancerModel, EndpointRow, RowKey, ViewModel
 from dnslbctl.text import display_terms as words, sparkline
-from dnslbctl.text.display_terms import OVERRIDE_LABELS, SEVERITIES, STATES, RenderContext
+from dnslbctl.text.display_terms import OVERRIDE_LABELS, SEVERITY_STYLES, STATE_STYLE, RenderContext
 from dnslbctl.text.output import Span, Terminal, sanitize, short_duration, time_left
 
 LAG_WARNING_ENTRIES = 100
 """The replication lag, in log entries, at which a member is shown as catching up."""
 VOTES = {"u": ("good", "dim"), "d": ("bad", "bad"), "?": ("unknown", "dim")}
-CHANGES = {**words.CHANGES, "applying": ("to", "key"), "applied": ("good", "ok")}
+CHANGES = {**words.CHANGE_STYLES, "applying": ("to", "key"), "applied": ("good", "ok")}
 """The symbol and tone of each change state; the console highlights changes in progress."""
 REVIEW_LABEL, CLEAR, RELEASE = "Review", "Clear", "Release"
 RESUME, SYNC, EXTEND_LABEL = "Resume", "Sync", "Extend"
@@ -58,11 +58,11 @@ class RowFormatter(RenderContext):
         self.has_agent_columns = False
         self.folded_lbs: set[str] = set()
         """The load balancers that are collapsed, hiding their endpoints."""
-        self._events: dict[int, dict[str, Any]] = {}
+        self._events_by_seq: dict[int, dict[str, Any]] = {}
 
     @property
-    def at(self) -> str:
-        return self.model.at
+    def updated_at(self) -> str:
+        return self.model.timestamp
 
     # ---------------------------------------------------------------------------------------- now
 
@@ -75,18 +75,18 @@ class RowFormatter(RenderContext):
         alert = self.find_alert(key)
         if alert is None:  # the alert resolved since the list was built
             return ()
-        mark, label, tone = SEVERITIES[alert["severity"]]
+        mark, label, tone = SEVERITY_STYLES[alert["severity"]]
         return (
-            (f"{self.mark(mark)} {label}", tone),
+            (f"{self.symbol(mark)} {label}", tone),
             (sanitize(self._alert_text(alert)), "bold" if alert["severity"] == "critical" else ""),
-            (self.since(alert["since"]), "dim"),
+            (self.age_of(alert["since"]), "dim"),
         )
 
     def _alert_text(self, alert: messages.Attention) -> str:
         """Return an alert's title, subject and message, so that a cut row says what is wrong."""
-        subject, sentence = self.subject_of(alert), alert["sentence"]
-        is_named = alert["kind"] == Kind.SERVER_SILENT or subject in sentence.partition(": ")[0]
-        text = sentence if is_named else f"{subject}: {sentence}"
+        subject, message = self.subject_of(alert), alert["sentence"]
+        has_subject = alert["kind"] == Kind.SERVER_SILENT or subject in message.partition(": ")[0]
+        text = message if has_subject else f"{subject}: {message}"
         title = alert_title(alert["kind"], alert["severity"])
         return text if text.startswith((f"{title}:", f"{title},")) else f"{title}: {text}"
 
@@ -115,38 +115,38 @@ class RowFormatter(RenderContext):
 
     # --------------------------------------------------------------------------------- endpoints
 
-    def endpoint(self, key: str | Key) -> Sequence[Span]:
+    def endpoint(self, key: str | RowKey) -> Sequence[Span]:
         """Return the cells of an endpoint, or of a load balancer's heading if `key` is a name."""
         if isinstance(key, str):
             balancer = self.model.lbs.get(key)
-            return () if balancer is None else self._heading(balancer)
-        row = self.model.find(key)
+            return () if balancer is None else self._heading_cells(balancer)
+        row = self.model.find_endpoint(key)
         return () if row is None else self._endpoint(key[0], row)
 
-    def _heading(self, balancer: BalancerModel) -> Sequence[Span]:
-        head = balancer.head
-        mark, tone = STATES[head["state"]]
+    def _heading_cells(self, balancer: BalancerModel) -> Sequence[Span]:
+        lb_summary = balancer.head
+        mark, tone = STATE_STYLE[lb_summary["state"]]
         label = f"{balancer.up_count}/{len(balancer.rows)} up"
-        if head["state"] == "unknown" and not balancer.up_count:
+        if lb_summary["state"] == "unknown" and not balancer.up_count:
             label = "unknown"
-        if head["frozen"]:
+        if lb_summary["frozen"]:
             mark, tone, label = "bad", "bad", "frozen"
-        votes = len(self.model.agents) if self.has_agent_columns else 1
-        published_values = head["published"]
+        vote_column_count = len(self.model.agents) if self.has_agent_columns else 1
+        published_values = lb_summary["published"]
         fold_state = "folded" if balancer.name in self.folded_lbs else "open"
         dns_text = "in DNS ?" if published_values is None else f"{len(published_values)} in DNS"
         health = balancer.health_history(int(self.now_s // 60), self.minutes)
         return (
-            (f"{self.mark(fold_state)} {sanitize(balancer.name)}", "bold"),
-            (f"{self.mark(mark)} {label}", tone),
-            *((("", ""),) * votes),
+            (f"{self.symbol(fold_state)} {sanitize(balancer.name)}", "bold"),
+            (f"{self.symbol(mark)} {label}", tone),
+            *((("", ""),) * vote_column_count),
             *self._history_cell(health),
             (dns_text, "dim"),
             ("", ""),
         )
 
     def _endpoint(self, lb: str, row: EndpointRow) -> Sequence[Span]:
-        mark, tone = STATES[row.state]
+        mark, tone = STATE_STYLE[row.state]
         label: str = row.state
         if row.override is not None:
             mark, tone, label = "held", "held", OVERRIDE_LABELS[row.override["kind"]]
@@ -155,22 +155,22 @@ class RowFormatter(RenderContext):
         levels = row.recent_history(int(self.now_s // 60), self.minutes)
         return (
             (f"  {sanitize(self.model.display_name((lb, row.id)))}", ""),
-            (f"{self.mark(mark)} {label}", tone),
-            *self._votes(row),
+            (f"{self.symbol(mark)} {label}", tone),
+            *self._vote_cells(row),
             *self._history_cell(sparkline.parse_history(levels)),
             self.dns_cell(lb, row),
             # Hide the age if the endpoint has an override. It is the age of the health state, and
             # would be mistaken for the age of the override.
-            (self.since(None if row.override else row.since), "dim"),
+            (self.age_of(None if row.override else row.since), "dim"),
         )
 
-    def _votes(self, row: EndpointRow) -> Sequence[Span]:
+    def _vote_cells(self, row: EndpointRow) -> Sequence[Span]:
         if not self.has_agent_columns:
             tone = "bad" if "d" in row.votes else "dim"
-            return (("".join(self.mark(VOTES[vote][0]) for vote in row.votes), tone),)
+            return (("".join(self.symbol(VOTES[vote][0]) for vote in row.votes), tone),)
         labels = {"u": "up", "d": "down", "?": "?"}
         return [
-            (f"{self.mark(VOTES[v][0])} {labels[v]}" if v != "?" else "?", VOTES[v][1])
+            (f"{self.symbol(VOTES[v][0])} {labels[v]}" if v != "?" else "?", VOTES[v][1])
             for v in row.votes
         ]
 
@@ -198,26 +198,26 @@ class RowFormatter(RenderContext):
                 if self.state_of(change) == "rejected":
                     return f"still {label}", "warn"
                 next_state = "held" if change["state"] == "held" else "out" if is_removed else "in"
-                return f"{label} {self.mark('to')} {next_state}", CHANGES[change["state"]][1]
+                return f"{label} {self.symbol('to')} {next_state}", CHANGES[change["state"]][1]
         dns_differs = dns_differs_from_health(row.counts_as, published=row.published)
         return label, "warn" if dns_differs else "dim"
 
     # ----------------------------------------------------------------------------------- members
 
-    def member(self, key: str) -> Sequence[Span]:
-        member = self.model.member(key)
+    def member_cells(self, member_id: str) -> Sequence[Span]:
+        member = self.model.member(member_id)
         if member is None:
             return ()
         own = next((m for m in self.model.members if m["self"]), member)
-        is_leader = role_of(member) == "leader"
+        is_leader = display_role(member) == "leader"
         age_s = member["last_contact_seconds"]
         mark, label, tone = member_state(member)
         lag = member["lag"]
         return (
             (sanitize(member["id"]), "bold" if is_leader else ""),
-            (role_of(member, self.model.status["election"]), "key" if is_leader else ""),
+            (display_role(member, self.model.status["election"]), "key" if is_leader else ""),
             (member["suffrage"], "" if member["suffrage"] == "voter" else "held"),
-            (f"{self.mark(mark)} {label}", tone),
+            (f"{self.symbol(mark)} {label}", tone),
             (
                 "-" if lag is None else f"{lag:,}",
                 "warn" if (lag or 0) >= LAG_WARNING_ENTRIES else "dim",
@@ -239,13 +239,13 @@ class RowFormatter(RenderContext):
         is_rejected = is_held and change["id"] in rejected_change_ids(self.model.status)
         return "rejected" if is_rejected else change["state"]
 
-    def change(self, key: str) -> Sequence[Span]:
-        change = self.model.newest_changes.get(key)
+    def change_cells(self, change_id: str) -> Sequence[Span]:
+        change = self.model.newest_changes.get(change_id)
         if change is None:
             return ()
         mark, tone = CHANGES[change["state"]]
         return (
-            (f"{self.mark(mark)} {self.state_of(change)}", tone),
+            (f"{self.symbol(mark)} {self.state_of(change)}", tone),
             (f"{sanitize(change['name'])} {change['type']}", ""),
             (sanitize(summarize_address_diff(change)), tone if tone != "ok" else ""),
             self.timing_cell(change),
@@ -262,21 +262,21 @@ class RowFormatter(RenderContext):
                 return f"in {time_left(from_time(change['not_before']) - self.now_s)}", ""
             case "published" if change["published_at"]:
                 duration_s = from_time(change["published_at"]) - from_time(change["created_at"])
-                return f"{self.since(change['published_at'])} ago, in {duration_s:.1f}s", "dim"
+                return f"{self.age_of(change['published_at'])} ago, in {duration_s:.1f}s", "dim"
             case "applied" if change["applied_at"]:
-                return f"{self.since(change['applied_at'])} ago", "dim"
+                return f"{self.age_of(change['applied_at'])} ago", "dim"
             case _:
-                return self.since(change["created_at"]), "dim"
+                return self.age_of(change["created_at"]), "dim"
 
     # ------------------------------------------------------------------------------------ events
 
-    def event_of(self, key: int) -> dict[str, Any] | None:
-        if key not in self._events:
-            self._events = {event["seq"]: event for event in self.model.events}
-        return self._events.get(key)
+    def event_of(self, seq: int) -> dict[str, Any] | None:
+        if seq not in self._events_by_seq:
+            self._events_by_seq = {event["seq"]: event for event in self.model.events}
+        return self._events_by_seq.get(seq)
 
-    def event(self, key: int) -> Sequence[Span]:
-        event = self.event_of(key)
+    def event_cells(self, seq: int) -> Sequence[Span]:
+        event = self.event_of(seq)
         if event is None:
             return ()
         kind = str(event.get("kind", ""))
@@ -289,7 +289,7 @@ class RowFormatter(RenderContext):
 
     def forget_events(self) -> None:
         """Clear the event cache, since another daemon reuses the same sequence numbers."""
-        self._events = {}
+        self._events_by_seq = {}
 
 
 def is_lagging(member: messages.Member) -> bool:

@@ -8,15 +8,15 @@ from typing import TYPE_CHECKING
 from dnslb.api.alert_groups import grouped, shown_subject
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.alert_titles import MORE, alert_title
-from dnslbctl.text.display_terms import SEVERITIES, RenderContext
-from dnslbctl.text.output import Line, Terminal, paragraph, sanitize, since
+from dnslbctl.text.display_terms import SEVERITY_STYLES, RenderContext
+from dnslbctl.text.output import Line, Terminal, age_of, paragraph, sanitize
 
 if TYPE_CHECKING:
     from dnslb.api import messages
 
-OUTAGE = Kind.OUTAGE
+OUTAGE_KIND = Kind.OUTAGE
 """The kind of alert for many simultaneous failures; its subject names only one of them."""
-_KINDS_NOT_SHOWN = (OUTAGE, Kind.RELEASED)
+_KINDS_NOT_SHOWN = (OUTAGE_KIND, Kind.RELEASED)
 """The kinds that would contradict their alert.
 
 An endpoint failure is not an outage, and the advice of "released" is to release the name.
@@ -76,17 +76,17 @@ def alerts_page(alerts: Sequence[messages.Attention], now: str, terminal: Termin
     """Render each alert as a heading with its age, its description, and the next step."""
     lines: list[str] = []
     for alert in alerts:
-        mark, label, tone = SEVERITIES[alert["severity"]]
-        head = terminal.paint(f"{terminal.mark(mark)} {label.upper()}", tone)
+        mark, label, tone = SEVERITY_STYLES[alert["severity"]]
+        severity_label = terminal.paint(f"{terminal.symbol(mark)} {label.upper()}", tone)
         heading = terminal.paint(_heading(alert, shown_subject(alert)), "bold")
-        age = since(alert["since"], now)
+        age = age_of(alert["since"], now)
         # A name may have gone down long after the first of an outage's endpoints failed.
-        is_outage = alert["kind"] == OUTAGE and alert["severity"] != "info"
+        is_outage = alert["kind"] == OUTAGE_KIND and alert["severity"] != "info"
         age_text = f"alert raised {age} ago" if is_outage else f"for {age}"
-        lines.append(f"{head}  {heading}, {age_text}{_kind_suffix(alert)}")
+        lines.append(f"{severity_label}  {heading}, {age_text}{_kind_suffix(alert)}")
         lines += paragraph(alert["sentence"], terminal, 4)
         if alert["next"]:
-            lines += paragraph(alert["next"], terminal, 12, f"    {terminal.mark('to'):<2}next: ")
+            lines += paragraph(alert["next"], terminal, 12, f"    {terminal.symbol('to'):<2}next: ")
     return lines
 
 
@@ -94,27 +94,27 @@ def alert_lines(
     alert: messages.Attention,
     subject: str,
     context: RenderContext,
-    step: tuple[str, str] | None = None,
+    key_hint: tuple[str, str] | None = None,
     body: Sequence[Line] = (),
 ) -> list[Line]:
     """Render one alert for the console's details pane.
 
-    `subject` is the alert's display name. `step` is the key to press to act on the alert, with a
-    description of what that key does. `body` is shown between the heading and the next step.
+    `subject` is the alert's display name. `key_hint` is the key to press to act on the alert, with
+    a description of what that key does. `body` is shown between the heading and the next step.
     """
-    mark, label, tone = SEVERITIES[alert["severity"]]
+    mark, label, tone = SEVERITY_STYLES[alert["severity"]]
     lines: list[Line] = [
         [
-            (f"{context.mark(mark)} {label}  ", tone),
+            (f"{context.symbol(mark)} {label}  ", tone),
             (_heading(alert, subject), "bold"),
-            (f", for {context.since(alert['since'])}{_kind_suffix(alert)}", "dim"),
+            (f", for {context.age_of(alert['since'])}{_kind_suffix(alert)}", "dim"),
         ],
         *body,
     ]
     if alert["next"]:
-        lines.append([("next  ", "dim"), (sanitize(alert["next"]), "" if step else "key")])
-    if step is not None:
-        key, purpose = step
+        lines.append([("next  ", "dim"), (sanitize(alert["next"]), "" if key_hint else "key")])
+    if key_hint is not None:
+        key, purpose = key_hint
         lines.append([("press ", "dim"), (key, "key"), (f" {purpose}", "")])
     return lines
 

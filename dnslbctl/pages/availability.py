@@ -23,16 +23,16 @@ def availability_page(rows: Sequence[messages.Availability], terminal: Terminal)
     if not rows:
         return ["the journal has no data for that period"]
     # Auto-detection tries checks that it then discards. They never have a health state.
-    measured = {(row["lb"], row["address"]) for row in rows if row["available"] is not None}
+    known_keys = {(row["lb"], row["address"]) for row in rows if row["available"] is not None}
     rows = [
-        r for r in rows if r["available"] is not None or (r["lb"], r["address"]) not in measured
+        r for r in rows if r["available"] is not None or (r["lb"], r["address"]) not in known_keys
     ]
     shared_keys = shared_addresses(rows)
-    cells = (_row(row, is_shared=(row["lb"], row["address"]) in shared_keys) for row in rows)
+    cells = (_row_cells(row, is_shared=(row["lb"], row["address"]) in shared_keys) for row in rows)
     return table(_HEADER, cells, terminal, right=range(1, len(_HEADER) - 1))
 
 
-def _row(row: messages.Availability, *, is_shared: bool) -> Sequence[Cell]:
+def _row_cells(row: messages.Availability, *, is_shared: bool) -> Sequence[Cell]:
     endpoint, withdrawal_s = row["endpoint"], row["withdrawal_seconds"]
     name: Cell = (sanitize(row["lb"]), "bold")
     if endpoint is not None:
@@ -42,14 +42,14 @@ def _row(row: messages.Availability, *, is_shared: bool) -> Sequence[Cell]:
         name,
         format_percentage(row["available"]),
         (outages, "warn") if row["outages"] else outages,
-        _seconds(row["longest_outage_seconds"]),
-        _seconds(row["down_seconds"]),
-        _seconds(row["unknown_seconds"]),
+        _duration_cell(row["longest_outage_seconds"]),
+        _duration_cell(row["down_seconds"]),
+        _duration_cell(row["unknown_seconds"]),
         "" if withdrawal_s is None else duration_text(withdrawal_s),
     )
 
 
-def _seconds(seconds: float) -> str:
+def _duration_cell(seconds: float) -> str:
     return duration_text(seconds) if seconds else "-"
 
 

@@ -8,18 +8,18 @@ from typing import TYPE_CHECKING
 from dnslb.api.codec import from_time
 from dnslb.api.legacy_text import split_change_reason
 from dnslb.api.text import and_more
-from dnslbctl.text.display_terms import CHANGES, RenderContext
+from dnslbctl.text.display_terms import CHANGE_STYLES, RenderContext
 from dnslbctl.text.output import (
     Line,
     Terminal,
-    addresses,
+    address_list,
+    age_of,
     clock,
     count,
     duration_text,
     paragraph,
     record_value,
     sanitize,
-    since,
     table,
     time_left,
 )
@@ -71,49 +71,49 @@ def changes_page(
     terminal: Terminal,
     known_errors: Sequence[str] = (),
     *,
-    rejected: Container[str] = (),
+    rejections: Container[str] = (),
 ) -> list[str]:
     """Render the table of changes, followed by each write error that is not in `known_errors`.
 
-    `rejected` has the ids of the held changes that an operator rejected.
+    `rejections` has the ids of the held changes that an operator rejected.
     """
     if not changes:
         return ["no pending or recent changes"]
     # The daemon lists a refused change twice: as the failed attempt, and as the pending retry.
     retried_ids = {change["id"] for change in changes if change["state"] in ("pending", "applying")}
     shown_max, rows = addresses_per_cell(terminal), []
-    errors: dict[str, list[str]] = {}
+    change_ids_by_error: dict[str, list[str]] = {}
     for change in changes:
         if change["state"] == "failed" and change["id"] in retried_ids:
             continue
         if change["error"] and change["error"] not in known_errors:
-            errors.setdefault(change["error"], []).append(change["id"])
-        mark, tone = CHANGES[change["state"]]
-        state = "rejected" if is_rejected(change, rejected) else change["state"]
+            change_ids_by_error.setdefault(change["error"], []).append(change["id"])
+        mark, tone = CHANGE_STYLES[change["state"]]
+        state = "rejected" if is_rejected(change, rejections) else change["state"]
         rows.append(
             (
                 change["id"],
-                (f"{terminal.mark(mark)} {state}", tone),
-                since(change["created_at"], now),
+                (f"{terminal.symbol(mark)} {state}", tone),
+                age_of(change["created_at"], now),
                 f"{change['name']} {change['type']}",
                 summarize_address_diff(change, shown_max),
-                _note(change, state, now, shown_max),
+                _reason_cell(change, state, now, shown_max),
             )
         )
     lines = table(("ID", "STATE", "AGE", "RECORD", "CHANGE", "REASON"), rows, terminal, right=(2,))
-    for error, ids in errors.items():
+    for error, ids in change_ids_by_error.items():
         subject = f"change {ids[0]}" if len(ids) == 1 else count(len(ids), "change")
         lines += ["", *paragraph(f"{subject} could not be written: {error}", terminal)]
     return lines
 
 
-def _note(change: messages.Change, state: str, now: str, shown_max: int) -> str:
+def _reason_cell(change: messages.Change, state: str, now: str, shown_max: int) -> str:
     removals, additions, _ = diff_addresses(change)
-    listed, cause = split_change_reason(change["reason"])
+    addrs, cause = split_change_reason(change["reason"])
     # Repeat the addresses only if the CHANGE column has no room for them.
-    notes = [listed, cause] if listed and len(removals) + len(additions) > shown_max else [cause]
+    notes = [addrs, cause] if addrs and len(removals) + len(additions) > shown_max else [cause]
     if change["error"]:
-        notes.append(_failed_writes(change))
+        notes.append(_failure_summary(change))
     if state == "rejected":
         notes.append(f"to apply it anyway, run dnslbctl approve {change['id']}")
     elif state == "held":
@@ -128,14 +128,14 @@ def _note(change: messages.Change, state: str, now: str, shown_max: int) -> str:
     return "; ".join(notes)
 
 
-def _failed_writes(change: messages.Change) -> str:
+def _failure_summary(change: messages.Change) -> str:
     if change["state"] == "pending":
         # The count omits retries that fail while rereading the zone, so it can stay at 1.
         return "retrying after a failed write"
     return f"{count(change['attempts'], 'write attempt')} failed"
 
 
-def no_changes_in_period(status: messages.Status) -> str:
+def describe_empty_period(status: messages.Status) -> str:
     """Describe an empty result of `changes --since`, which may hide older unfinished changes."""
     text = "no changes in that period"
     if open_count := status["pending_changes"] + status["held_changes"]:
@@ -155,17 +155,17 @@ def propagation_lines(
     There is one sentence for each lagging name server, or for each zone that cannot be verified.
     """
     applied_zones = {change["zone"] for change in changes if change["state"] == "applied"}
-    sentences = [
-        sentence
+    notes = [
+        note
         for zone in zones
         if zone["name"] in applied_zones
-        for sentence in _zone_propagation(zone, now)
+        for note in _zone_propagation_notes(zone, now)
     ]
-    lines = [line for sentence in sentences for line in paragraph(sentence, terminal)]
+    lines = [line for note in notes for line in paragraph(note, terminal)]
     return ["", *lines] if lines else []
 
 
-def _zone_propagation(zone: messages.Zone, now: str) -> list[str]:
+def _zone_propagation_notes(zone: messages.Zone, now: str) -> list[str]:
     name = zone["name"]
     if zone["unverified"]:
         return [f"{name}: applied but not verified ({zone['unverified']})"]
@@ -181,7 +181,7 @@ def _describe_lagging_server(lag: messages.LaggingServer, now: str) -> str:
     if (extra_count := lag["count"] - len(lag["names"])) > 0:
         names += f" and {count(extra_count, 'other record')}"
     state = "unverified" if lag["silent"] else "out of date"
-    age = since(lag["since"], now)
+    age = age_of(lag["since"], now)
     verb = "has" if lag["count"] == 1 else "have"
     return f"{lag['server']} {lag['sentence']}; {names} {verb} been {state} there for {age}"
 
@@ -224,13 +224,13 @@ def change_lines(
 ) -> list[Line]:
     """Render one change for the console's details pane, with its `state`, `mark` and `tone`."""
     lines: list[Line] = [
-        [(f"{context.mark(mark)} {state}  ", tone), *record_heading(change)],
+        [(f"{context.symbol(mark)} {state}  ", tone), *record_heading(change)],
         *difference_lines(change),
         [("why   ", "dim"), (sanitize(split_change_reason(change["reason"])[1]), "")],
     ]
     if change["error"]:
         lines.append(
-            [("error ", "dim"), (sanitize(f"{_failed_writes(change)}: {change['error']}"), "bad")]
+            [("error ", "dim"), (sanitize(f"{_failure_summary(change)}: {change['error']}"), "bad")]
         )
     match state:
         case "rejected":
@@ -246,7 +246,7 @@ def change_lines(
             wait_text = time_left(from_time(change["not_before"]) - context.now_s)
             lines.append([("when  ", "dim"), (f"in {wait_text}, if nothing changes", "")])
         case "published" | "applied":
-            lines.append([("when  ", "dim"), (_timeline_text(change, context.at), "")])
+            lines.append([("when  ", "dim"), (_timeline_text(change, context.updated_at), "")])
         case _:
             pass
     return lines
@@ -270,7 +270,7 @@ def difference_lines(change: messages.Change) -> list[Line]:
         lines.append([(overflow_note, "")])
     if kept_values:
         verb = "stays" if len(kept_values) == 1 else "stay"
-        lines.append([(f"    {addresses(kept_values, SHOWN_MAX)} {verb}", "dim")])
+        lines.append([(f"    {address_list(kept_values, SHOWN_MAX)} {verb}", "dim")])
     elif not additions:
         lines.append([("    no addresses remain", "bad")])
     return lines

@@ -10,7 +10,7 @@ from dnslb.api.text import endpoint_name
 from dnslbctl.text import sparkline
 from dnslbctl.text.display_terms import (
     OVERRIDE_LABELS,
-    STATES,
+    STATE_STYLE,
     RenderContext,
     describe_override,
     effective_state_suffix,
@@ -21,10 +21,10 @@ from dnslbctl.text.output import (
     Line,
     Span,
     Terminal,
+    age_of,
     duration_text,
     format_ms,
     sanitize,
-    since,
     table,
 )
 
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
     Votes = Mapping[str, messages.AgentVote]
 
-_VOTES = {"u": "up", "d": "down", "?": "unknown"}
+_VOTE_BY_LETTER = {"u": "up", "d": "down", "?": "unknown"}
 
 
 def endpoints_page(
@@ -56,7 +56,7 @@ def endpoints_page(
     """
     if not endpoints:
         return ["no endpoints are configured"]
-    minutes, active = _minutes(endpoints, terminal), _active_priorities(all_endpoints or endpoints)
+    minutes, tiers = _minutes(endpoints, terminal), _active_priorities(all_endpoints or endpoints)
     name = namer(all_endpoints or endpoints)
     pending_keys = {
         (change["name"], address)
@@ -72,7 +72,7 @@ def endpoints_page(
                 endpoint["lb"],
                 name(endpoint),
                 *_row(endpoint, now, terminal, minutes),
-                _reason(endpoint, active, unread_reason, pending_keys),
+                _endpoint_reason(endpoint, tiers, unread_reason, pending_keys),
             )
             for endpoint in endpoints
         ]
@@ -84,7 +84,7 @@ def endpoints_page(
         if endpoint["lb"] != previous_lb:
             previous_lb = endpoint["lb"]
             rows.append(((previous_lb, "bold"), *("",) * (len(header) - 1)))
-        reason = _reason(endpoint, active, unread_reason, pending_keys)
+        reason = _endpoint_reason(endpoint, tiers, unread_reason, pending_keys)
         rows.append((f"  {name(endpoint)}", *_row(endpoint, now, terminal, minutes), reason))
     return table(header, rows, terminal, right=(4,), optional_column=4)
 
@@ -97,7 +97,7 @@ def _minutes(endpoints: Sequence[messages.Endpoint], terminal: Terminal) -> int:
 
 
 def _row(endpoint: messages.Endpoint, now: str, terminal: Terminal, minutes: int) -> Sequence[Cell]:
-    mark, tone = STATES[endpoint["state"]]
+    mark, tone = STATE_STYLE[endpoint["state"]]
     label: str = endpoint["state"]
     if endpoint["override"]:
         label = OVERRIDE_LABELS[endpoint["override"]["kind"]]
@@ -105,7 +105,7 @@ def _row(endpoint: messages.Endpoint, now: str, terminal: Terminal, minutes: int
     dns_differs = dns_differs_from_health(endpoint["counts_as"], published=endpoint["published"])
     rtts = [format_round_trip(vote) for vote in endpoint["votes"].values()]
     return (
-        (f"{terminal.mark(mark)} {label}", tone),
+        (f"{terminal.symbol(mark)} {label}", tone),
         (
             "?" if endpoint.get("unread") else "yes" if endpoint["published"] else "no",
             "warn" if dns_differs else "",
@@ -114,7 +114,7 @@ def _row(endpoint: messages.Endpoint, now: str, terminal: Terminal, minutes: int
         "".join(rtts),  # only the local agent has a round-trip time
         # Under an override, omit the age of the health state, which would be mistaken for the age
         # of the override.
-        "-" if endpoint["override"] else since(endpoint["since"], now),
+        "-" if endpoint["override"] else age_of(endpoint["since"], now),
         *((_down_cell(endpoint["history"][-minutes:], terminal),) if minutes else ()),
     )
 
@@ -141,7 +141,7 @@ def _active_priorities(endpoints: Sequence[messages.Endpoint]) -> dict[str, int]
     return by_lb
 
 
-def _reason(
+def _endpoint_reason(
     endpoint: messages.Endpoint,
     active_priorities: Mapping[str, int],
     unread_reason: str,
@@ -231,15 +231,15 @@ def endpoint_lines(
     `dns_state` states whether it is in DNS. `votes` has each agent's vote and message, and is empty
     until they have been fetched from the daemon.
     """
-    mark, tone = STATES[row.state]
+    mark, tone = STATE_STYLE[row.state]
     treatment_note = effective_state_suffix(row.state, row.counts_as)
     lines: list[Line] = [
         [
             (sanitize(name), "bold"),
             (f" of {sanitize(lb)}  ", ""),
-            (f"{context.mark(mark)} {row.state}", tone),
+            (f"{context.symbol(mark)} {row.state}", tone),
             (
-                f" for {context.since(row.since)}{treatment_note}, {dns_state}",
+                f" for {context.age_of(row.since)}{treatment_note}, {dns_state}",
                 "",
             ),
         ],
@@ -248,7 +248,7 @@ def endpoint_lines(
     if row.override is not None:
         reason = f"  {sanitize(row.override['reason'])}"
         lines.append(
-            [(sanitize(describe_override(row.override, context.at)), "held"), (reason, "")]
+            [(sanitize(describe_override(row.override, context.updated_at)), "held"), (reason, "")]
         )
     width = max((len(sanitize(agent["name"])) for agent in agents), default=0)
     has_rtt = any("round_trip_seconds" in report for report in votes.values())
@@ -259,23 +259,23 @@ def endpoint_lines(
             rtt = f"{format_ms(report.get('round_trip_seconds')) if report else '':>7}  "
         name = f"  {sanitize(agent['name']):{width}}  "
         lines.append(
-            [(name, ""), *_vote(letter, context), *_agent_report(agent, report, rtt, context)]
+            [(name, ""), *_vote_spans(letter, context), *_agent_report(agent, report, rtt, context)]
         )
     return lines
 
 
-def _vote(letter: str, context: RenderContext) -> Line:
-    label = _VOTES[letter]
-    mark, _ = STATES[label]
-    return [(f"{context.mark(mark)} {label:8}", "bad" if label == "down" else "dim")]
+def _vote_spans(letter: str, context: RenderContext) -> Line:
+    label = _VOTE_BY_LETTER[letter]
+    mark, _ = STATE_STYLE[label]
+    return [(f"{context.symbol(mark)} {label:8}", "bad" if label == "down" else "dim")]
 
 
 def _agent_report(
     agent: messages.Agent, report: messages.AgentVote | None, rtt: str, context: RenderContext
 ) -> Line:
     """Render an agent's report: its age, round-trip time, recent history and message."""
-    seen = agent["seen_at"]
-    age_s = report["age_seconds"] if report else seen and max(context.now_s - from_time(seen), 0.0)
+    ts = agent["seen_at"]
+    age_s = report["age_seconds"] if report else ts and max(context.now_s - from_time(ts), 0.0)
     last_seen = "no report" if not isinstance(age_s, float | int) else f"{duration_text(age_s)} ago"
     levels = report.get("history", "")[-context.minutes :] if report else ""
     history = sparkline.health_sparkline(sparkline.parse_history(levels), context.terminal.unicode)

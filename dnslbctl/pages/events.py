@@ -28,8 +28,8 @@ def event_line(event: Mapping[str, object], now: str, terminal: Terminal) -> str
     # Names can share an endpoint, and each has its own event about it.
     if event.get("kind") == "verdict" and (name := event.get("lb")):
         message = f"{sanitize(name)} endpoint {message}"
-    if (id_ := sanitize(event.get("id", ""))) not in message:
-        message = f"{message} (change {id_})"
+    if (change_id := sanitize(event.get("id", ""))) not in message:
+        message = f"{message} (change {change_id})"
     if member := event.get("member"):
         message = f"{sanitize(member)}: {message}"
     return f"{timestamp}  {sanitize(event_label(event)):<12}  {message}"

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from dnslb.api import messages
 
 ACTION_REQUIRED = "ACTION REQUIRED"
-_RELOAD_UNTESTED = Kind.RELOAD_UNTESTED
+_RELOAD_UNTESTED_KIND = Kind.RELOAD_UNTESTED
 _REJECTED_KIND = Kind.DROPPED
 
 HEALTHY, DRY_RUN = "HEALTHY", "DRY RUN"
@@ -37,7 +37,7 @@ def headline(status: messages.Status, members: Sequence[messages.Member] = ()) -
 
     HEALTHY means that clients get correct answers and that the next failover will work.
     """
-    result = _blocking_state(status) or _endpoint_state(status) or _dns_state(status)
+    result = _blocking_headline(status) or _endpoint_state(status) or _dns_state(status)
     # Check the voters directly, because the alert about an unreachable voter fires only after some
     # seconds.
     down_ids = [member["id"] for member in voters_of(members) if is_unreachable(member)]
@@ -50,11 +50,11 @@ def headline(status: messages.Status, members: Sequence[messages.Member] = ()) -
     if result.label == HEALTHY and unseen_ids and status["election"] == "raft":
         detail = f"Voters that have not responded since the last election: {', '.join(unseen_ids)}."
         return Headline("DEGRADED", "warn", detail)
-    kinds = {alert["kind"] for alert in status["attention"]}
-    if result.label == HEALTHY and _REJECTED_KIND in kinds:
+    alert_kinds = {alert["kind"] for alert in status["attention"]}
+    if result.label == HEALTHY and _REJECTED_KIND in alert_kinds:
         detail = "A change was rejected, so DNS differs from the desired records."
         return Headline("DEGRADED", "warn", detail)
-    if result.label == HEALTHY and _RELOAD_UNTESTED in kinds:
+    if result.label == HEALTHY and _RELOAD_UNTESTED_KIND in alert_kinds:
         detail = "All names are healthy, but dnslb has not verified zone file reloads."
         return Headline("UNVERIFIED", "warn", detail)
     return result
@@ -64,8 +64,8 @@ def is_health_unknown(status: messages.Status) -> bool:
     """Return whether health is unknown overall: no endpoint is up, no name is down, and some names
     are unknown.
     """
-    names = status["loadbalancers"]
-    return not status["endpoints"]["living"] and names["unknown"] > 0 and not names["down"]
+    lb_counts = status["loadbalancers"]
+    return not status["endpoints"]["living"] and lb_counts["unknown"] > 0 and not lb_counts["down"]
 
 
 def names_may_not_resolve(status: messages.Status) -> bool:
@@ -73,7 +73,7 @@ def names_may_not_resolve(status: messages.Status) -> bool:
     return any(zone.get("silent") for zone in status["zones"])
 
 
-def _blocking_state(status: messages.Status) -> Headline | None:
+def _blocking_headline(status: messages.Status) -> Headline | None:
     """Return the headline if DNS updates have stopped or an alert needs the operator."""
     severities = {alert["severity"] for alert in status["attention"]}
     if status["role"] == "removed":
@@ -101,9 +101,9 @@ def _blocking_state(status: messages.Status) -> Headline | None:
 
 
 def _count_alerts(status: messages.Status) -> str:
-    listed = [alert["severity"] for alert in root_cause_alerts(status)]
+    levels = [alert["severity"] for alert in root_cause_alerts(status)]
     nouns = {"critical": "critical alert", "warning": "warning"}
-    counts = [count(listed.count(key), noun) for key, noun in nouns.items() if key in listed]
+    counts = [count(levels.count(key), noun) for key, noun in nouns.items() if key in levels]
     text = f"{' and '.join(counts)}; see below." if counts else "See the alerts below."
     is_starting = status["gate"] and status["role"] == "leader"
     return f"Failover is waiting for the agents to report. {text}" if is_starting else text
@@ -113,13 +113,13 @@ def _endpoint_state(status: messages.Status) -> Headline | None:
     """Return the headline for unhealthy, unknown or missing load balancers; None if all are
     healthy.
     """
-    names, down_in_dns = status["loadbalancers"], status.get("dead_in_dns")
-    if names["unknown"] and status["gate"]:
+    tally, down_in_dns = status["loadbalancers"], status.get("dead_in_dns")
+    if tally["unknown"] and status["gate"]:
         return Headline("STARTING", "warn", "Waiting for the agents' health checks.")
-    if names["unknown"]:
+    if tally["unknown"]:
         return Headline("UNVERIFIED", "warn", _unknown_reason(status))
-    if names["healthy"] < names["total"]:
-        affected_text = f"{names['total'] - names['healthy']:,} of {count(names['total'], 'name')}"
+    if tally["healthy"] < tally["total"]:
+        affected_text = f"{tally['total'] - tally['healthy']:,} of {count(tally['total'], 'name')}"
         return Headline(
             "DEGRADED", "warn", f"Some endpoints are not healthy; this affects {affected_text}."
         )
@@ -127,47 +127,47 @@ def _endpoint_state(status: messages.Status) -> Headline | None:
     # up.
     if down_in_dns and down_in_dns["addresses"]:
         return Headline("DEGRADED", "warn", "An address in DNS is failing its health check.")
-    if not names["total"]:
+    if not tally["total"]:
         return Headline("IDLE", "aside", "There are no load balancers.")
     return None
 
 
 def _unknown_reason(status: messages.Status) -> str:
     """Explain why names are in the unknown state, which is also normal while up-after runs."""
-    total = status["loadbalancers"]["unknown"]
+    unknown_count = status["loadbalancers"]["unknown"]
     unknown_lbs = [lb for lb in status["troubled"] if lb["state"] == "unknown" and not lb["frozen"]]
-    if len(unknown_lbs) == total and len({lb["sentence"] for lb in unknown_lbs}) == 1:
-        subject = unknown_lbs[0]["name"] if total == 1 else f"For {total} names"
+    if len(unknown_lbs) == unknown_count and len({lb["sentence"] for lb in unknown_lbs}) == 1:
+        subject = unknown_lbs[0]["name"] if unknown_count == 1 else f"For {unknown_count} names"
         return f"{subject}: {unknown_lbs[0]['sentence']}."
-    verb = "is" if total == 1 else "are"
-    return f"{count(total, 'name')} {verb} not known to be healthy; see below."
+    verb = "is" if unknown_count == 1 else "are"
+    return f"{count(unknown_count, 'name')} {verb} not known to be healthy; see below."
 
 
 def _dns_state(status: messages.Status) -> Headline:
     """Return the headline for when all names are healthy, which depends on what DNS returns."""
-    word, tone = "UNVERIFIED", ""
+    tag, tone = "UNVERIFIED", ""
     if names_may_not_resolve(status):
         return Headline(
-            word, "warn", "All endpoints are up, but no name server gives dnslb a usable response."
+            tag, "warn", "All endpoints are up, but no name server gives dnslb a usable response."
         )
     match status.get("dns", "answered"):  # Older daemons omit the `dns` field.
         case "answered" | "unwritten" if status["gate"] and status["role"] == "leader":
-            word, tone, dns = "STARTING", "warn", "failover begins once enough agents have reported"
+            tag, tone, msg = "STARTING", "warn", "failover begins once enough agents have reported"
         case "answered":
-            word, tone, dns = HEALTHY, "ok", "the name servers return the expected records"
+            tag, tone, msg = HEALTHY, "ok", "the name servers return the expected records"
         case "unanswered" if any(zone["lagging"] for zone in status["zones"]):
-            word, tone, dns = "UPDATING", "warn", "a name server does not return the records yet"
+            tag, tone, msg = "UPDATING", "warn", "a name server does not return the records yet"
         case "unanswered":  # A new leader, for example, has not queried them yet.
-            word, tone = "UPDATING", "warn"
-            dns = "the records are not yet verified on all name servers"
+            tag, tone = "UPDATING", "warn"
+            msg = "the records are not yet verified on all name servers"
         case "unwritten":
-            word, tone, dns = "UPDATING", "warn", "some records have not been read or written yet"
+            tag, tone, msg = "UPDATING", "warn", "some records have not been read or written yet"
         case "unasked" if status.get("asked_zones"):
-            dns = "the records are written, but some zones are not verified in DNS"
+            msg = "the records are written, but some zones are not verified in DNS"
         case "unasked":
-            dns = "the records are written, but not verified on the name servers"
+            msg = "the records are written, but not verified on the name servers"
         case _ if status["provider"] is None:
-            word, dns = "IDLE", "nothing is published, because no provider is configured"
+            tag, msg = "IDLE", "nothing is published, because no provider is configured"
         case _:
-            dns = "this instance does not know what DNS returns"
-    return Headline(word, tone, f"All names are healthy; {dns}.")
+            msg = "this instance does not know what DNS returns"
+    return Headline(tag, tone, f"All names are healthy; {msg}.")

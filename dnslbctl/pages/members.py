@@ -9,7 +9,7 @@ from dnslbctl.state.quorum import (
     failure_tolerance,
     is_reachability_unknown,
     is_unreachable,
-    quorum,
+    quorum_size,
     voters_of,
 )
 from dnslbctl.text.output import Cell, Line, Terminal, count, duration_text, sanitize, table
@@ -26,27 +26,27 @@ def quorum_summary(members: Sequence[messages.Member], status: messages.Status) 
     if not voters:
         return [("no known voters", "warn")]
     down_count, unseen = sum(map(is_unreachable, voters)), sum(map(is_reachability_unknown, voters))
-    margin = failure_tolerance(len(voters), len(voters) - down_count - unseen, status)
+    spare_voters = failure_tolerance(len(voters), len(voters) - down_count - unseen, status)
     # Without a quorum, this member may be the one that is cut off.
-    state = "reachable from here" if margin + unseen < 0 else "up"
+    state = "reachable from here" if spare_voters + unseen < 0 else "up"
     text = f"{len(voters) - down_count - unseen} of {count(len(voters), 'voter')} {state}"
     text += f", {unseen} unknown" if unseen else ""
-    tolerance, tone = f"failure tolerance {margin}", "" if margin else "warn"
-    if margin < 0 <= margin + unseen:
-        tolerance, tone = "unconfirmed", "warn"
-    elif margin < 0:
-        tolerance, tone = "not met", "bad"
-    separator = " " if margin < 0 else ", "
-    return [(f"{text}; quorum {quorum(len(voters))}{separator}", ""), (tolerance, tone)]
+    tolerance_text, tone = f"failure tolerance {spare_voters}", "" if spare_voters else "warn"
+    if spare_voters < 0 <= spare_voters + unseen:
+        tolerance_text, tone = "unconfirmed", "warn"
+    elif spare_voters < 0:
+        tolerance_text, tone = "not met", "bad"
+    separator = " " if spare_voters < 0 else ", "
+    return [(f"{text}; quorum {quorum_size(len(voters))}{separator}", ""), (tolerance_text, tone)]
 
 
 def members_page(members: Sequence[messages.Member], terminal: Terminal) -> list[str]:
     rows = [
         (
             f"{member['id']} (here)" if member["self"] else member["id"],
-            role_of(member),
+            display_role(member),
             member["suffrage"],
-            "-" if member["self"] else _last_seen(member),
+            "-" if member["self"] else _last_seen_cell(member),
             "-" if member["lag"] is None else f"{member['lag']:,}",
             member["version"],
             member["config_digest"][:8],
@@ -58,14 +58,14 @@ def members_page(members: Sequence[messages.Member], terminal: Terminal) -> list
     return table(header, rows, terminal, right=(3, 4))
 
 
-def role_of(member: messages.Member, election: str = "raft") -> str:
+def display_role(member: messages.Member, election: str = "raft") -> str:
     """Return a member's role for display; the role of an unreachable member cannot be known."""
     if member["role"] == "standby" and election not in ("raft", "k8s"):
         return "inactive"  # A single instance that is starting or stopping stands by for nobody.
     return "unknown" if is_unreachable(member) else member["role"]
 
 
-def _last_seen(member: messages.Member) -> Cell:
+def _last_seen_cell(member: messages.Member) -> Cell:
     is_reachable = member.get("reached", True)  # Older daemons omit the `reached` field.
     # `reached` is None if there is no leader, or no contact since it was elected.
     age_s = member["last_contact_seconds"]
@@ -93,7 +93,7 @@ def member_lines(member: messages.Member, election: str) -> list[Line]:
         ("version", member["version"]),
         ("config", member["config_digest"]),
     )
-    role = role_of(member, election)
+    role = display_role(member, election)
     lines: list[Line] = [[(sanitize(member["id"]), "bold"), (f"  {role}", "dim")]]
     return [
         *lines,

@@ -8,11 +8,11 @@ from dnslb.api.codec import from_time
 from dnslbctl.pages.alerts import describe_held
 from dnslbctl.pages.changes import last_write, summarize_failover_times
 from dnslbctl.pages.members import cluster_line
-from dnslbctl.pages.status import addresses_in_dns, describe_failed_addresses, describe_flapping
+from dnslbctl.pages.status import describe_failed_addresses, describe_flapping, dns_addresses_text
 from dnslbctl.text import sparkline
-from dnslbctl.text.display_terms import OVERRIDE_LABELS, STATES, override_target
+from dnslbctl.text.display_terms import OVERRIDE_LABELS, STATE_STYLE, override_target
 from dnslbctl.text.failover_times import describe_cached_failures
-from dnslbctl.text.output import addresses, count, sanitize, short_duration, time_left
+from dnslbctl.text.output import address_list, count, sanitize, short_duration, time_left
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -38,15 +38,15 @@ def overview(model: ViewModel, context: RenderContext, *, is_stale: bool = False
     empty_line: Line = [("none recorded", "dim")]
     flap_text = describe_flapping(model.status)
     sections: tuple[tuple[str, Line], ...] = (
-        ("names", _names(model)),
-        ("endpoints", _endpoints(model, is_stale=is_stale)),
+        ("names", _names_line(model)),
+        ("endpoints", _endpoints_line(model, is_stale=is_stale)),
         ("flapping", [(flap_text, "warn")] if flap_text else []),
-        ("agents", _agents(model.agents)),
+        ("agents", _agents_line(model.agents)),
         ("members", cluster_line(model.members, model.status)),
-        ("last write", last_write(model.changes, context.since) or empty_line),
-        ("withdrawal", _failover_times(model, context)),
-        ("last read", _last_zone_read(model.status, context)),
-        ("overrides", _overrides(model.overrides, context)),
+        ("last write", last_write(model.changes, context.age_of) or empty_line),
+        ("withdrawal", _failover_times_line(model, context)),
+        ("last read", _last_zone_read_line(model.status, context)),
+        ("overrides", _overrides_line(model.overrides, context)),
     )
     return [[(f"{title:10}  ", "dim"), *line] for title, line in sections if line]
 
@@ -56,11 +56,11 @@ def client_impact_banner(status: messages.Status, context: RenderContext) -> str
 
     It lists the names that return failed addresses, and those whose endpoints are all down.
     """
-    failed, text = status.get("dead_in_dns"), ""
-    if failed and failed["since"] is not None:
-        age_s = context.now_s - from_time(failed["since"])
+    summary, text = status.get("dead_in_dns"), ""
+    if summary and summary["since"] is not None:
+        age_s = context.now_s - from_time(summary["since"])
         text = (
-            f"{sanitize(describe_failed_addresses(failed, short_duration(age_s), brief=True))}."
+            f"{sanitize(describe_failed_addresses(summary, short_duration(age_s), brief=True))}."
             if age_s >= BANNER_DELAY_S
             else ""
         )
@@ -91,19 +91,19 @@ def client_impact_lines(
         return []
     text, tone = sanitize(impact["sentence"]), "warn"
     if impact["level"] == "none":
-        is_seen = status.get("dns", "unknown") not in ("unasked", "unknown")
+        is_dns_confirmed = status.get("dns", "unknown") not in ("unasked", "unknown")
         if cache_note := describe_cached_failures(model.changes, context.now_s):
             text = cache_note
         elif all(alert["severity"] == "info" for alert in status["attention"]):
-            text += "" if is_seen else " (not confirmed by the name servers)"
-            tone = "ok" if is_seen else ""
+            text += "" if is_dns_confirmed else " (not confirmed by the name servers)"
+            tone = "ok" if is_dns_confirmed else ""
     return [[(f"{'impact':12}", "dim"), (text, tone)]]
 
 
-def _names(model: ViewModel) -> Line:
+def _names_line(model: ViewModel) -> Line:
     counts = model.status["loadbalancers"]
     problems = [
-        (f", {name_count:,} {state}", STATES[state][1])
+        (f", {name_count:,} {state}", STATE_STYLE[state][1])
         for state, name_count in (
             ("down", counts["down"]),
             ("unknown", counts["unknown"]),
@@ -120,20 +120,20 @@ def _names(model: ViewModel) -> Line:
     ]
 
 
-def _endpoints(model: ViewModel, *, is_stale: bool) -> Line:
+def _endpoints_line(model: ViewModel, *, is_stale: bool) -> Line:
     up_count, total = (model.status["endpoints"][key] for key in ("living", "total"))
-    counts = model.counts()
+    counts = model.endpoint_counts()
     labels = {"living": "up", "dead": "down", "unknown": "unknown", "drained": "drained"}
     parts = [f", {counts[kind]:,} {label}" for kind, label in labels.items() if counts[kind]]
     suffix = ", all up" if up_count == total else "".join(parts)
     return [
         (f"{total:,}" if up_count == total else f"{total:,} total", "bold"),
         (suffix if total else "", "" if up_count + counts["drained"] == total else "warn"),
-        (f"; {addresses_in_dns(model.status, is_stale=is_stale)}", ""),
+        (f"; {dns_addresses_text(model.status, is_stale=is_stale)}", ""),
     ]
 
 
-def _agents(agents: Sequence[messages.Agent]) -> Line:
+def _agents_line(agents: Sequence[messages.Agent]) -> Line:
     stale_names = [sanitize(agent["name"]) for agent in agents if not agent["fresh"]]
     if stale_names:
         return [
@@ -141,11 +141,11 @@ def _agents(agents: Sequence[messages.Agent]) -> Line:
             (" reporting; missing: ", ""),
             (", ".join(stale_names[:ITEMS_SHOWN_MAX]), "warn"),
         ]
-    names = addresses([agent["name"] for agent in agents], ITEMS_SHOWN_MAX)
-    return [(str(len(agents)), "bold"), (f" reporting: {names}" if agents else "", "")]
+    names_text = address_list([agent["name"] for agent in agents], ITEMS_SHOWN_MAX)
+    return [(str(len(agents)), "bold"), (f" reporting: {names_text}" if agents else "", "")]
 
 
-def _failover_times(model: ViewModel, context: RenderContext) -> Line:
+def _failover_times_line(model: ViewModel, context: RenderContext) -> Line:
     if not (times_s := model.recent_failover_times_s()):
         return []
     return [
@@ -154,7 +154,7 @@ def _failover_times(model: ViewModel, context: RenderContext) -> Line:
     ]
 
 
-def _last_zone_read(status: messages.Status, context: RenderContext) -> Line:
+def _last_zone_read_line(status: messages.Status, context: RenderContext) -> Line:
     zones, leader = status["zones"], status["leader"]
     if leader is not None and status["role"] != "leader":
         return [("known only to the leader ", ""), (sanitize(leader["id"]), "bold")]
@@ -162,11 +162,11 @@ def _last_zone_read(status: messages.Status, context: RenderContext) -> Line:
     if not read_times:
         return [("no zone has been read yet", "warn")] if zones else []
     unread_count = len(zones) - len(read_times)
-    spans = [(f"{context.since(max(read_times))} ago, {count(len(read_times), 'zone')}", "")]
+    spans = [(f"{context.age_of(max(read_times))} ago, {count(len(read_times), 'zone')}", "")]
     return [*spans, (f"; {unread_count} not read yet", "warn")] if unread_count else spans
 
 
-def _overrides(overrides: Sequence[messages.StandingOrder], context: RenderContext) -> Line:
+def _overrides_line(overrides: Sequence[messages.StandingOrder], context: RenderContext) -> Line:
     overrides = [entry for entry in overrides if entry["kind"] in {*OVERRIDE_LABELS, "pause"}]
     if not overrides:
         return [("none", "dim")]
@@ -174,9 +174,9 @@ def _overrides(overrides: Sequence[messages.StandingOrder], context: RenderConte
     if unmatched_count := sum(entry.get("unmatched", False) for entry in overrides):
         spans.append((f" ({unmatched_count} matching nothing)", ""))
     timed_overrides = [entry for entry in overrides if entry["expires_at"]]
-    if endless := [entry["created_at"] for entry in overrides if not entry["expires_at"]]:
-        count_text = f"{len(endless)} " if timed_overrides else ""
-        spans.append((f", {count_text}with no expiry (set {context.since(min(endless))} ago)", ""))
+    if starts := [entry["created_at"] for entry in overrides if not entry["expires_at"]]:
+        count_text = f"{len(starts)} " if timed_overrides else ""
+        spans.append((f", {count_text}with no expiry (set {context.age_of(min(starts))} ago)", ""))
     if not timed_overrides:
         return spans
     next_to_expire = min(timed_overrides, key=lambda entry: entry["expires_at"] or "")

@@ -20,7 +20,7 @@ from dnslbctl.pages.headline import headline, is_health_unknown, names_may_not_r
 from dnslbctl.pages.members import quorum_summary
 from dnslbctl.text.display_terms import (
     OVERRIDE_LABELS,
-    STATES,
+    STATE_STYLE,
     attribution,
     match_note,
     override_target,
@@ -31,7 +31,8 @@ from dnslbctl.text.failover_times import describe_cached_failures, failover_time
 from dnslbctl.text.output import (
     Cell,
     Terminal,
-    addresses,
+    address_list,
+    age_of,
     clock,
     count,
     duration_text,
@@ -39,7 +40,6 @@ from dnslbctl.text.output import (
     paragraph,
     record_value,
     sanitize,
-    since,
     table,
     text_of,
 )
@@ -65,26 +65,26 @@ def status_page(
     `members` and `changes` add detail, and may be empty if they could not be fetched.
     """
     now = status["at"]
-    lines = [*_status_head(status, members, terminal), ""]
+    lines = [*_status_header_lines(status, members, terminal), ""]
     root_causes = root_cause_alerts(status)
-    urgent = [
+    alerts = [
         alert
         for alert in root_causes
         if alert["severity"] != "info" or entry_of(alert["kind"]).notice == "full"
     ]
-    if urgent:
-        lines += [*alerts_page(urgent, now, terminal), ""]
-    held_changes = _held_for_healthy_names(status, changes)
-    rows: list[Sequence[Cell]] = [_loadbalancer_counts(status, held_changes)]
-    if (impact := status.get("impact")) and any(alert["severity"] != "info" for alert in urgent):
+    if alerts:
+        lines += [*alerts_page(alerts, now, terminal), ""]
+    held_changes = _held_changes_of_healthy_names(status, changes)
+    rows: list[Sequence[Cell]] = [_lb_counts_row(status, held_changes)]
+    if (impact := status.get("impact")) and any(alert["severity"] != "info" for alert in alerts):
         rows.insert(
             0, ("impact", (impact["sentence"], "" if impact["level"] == "none" else "warn"))
         )
-    rows += _endpoint_rows(status, held_changes, urgent)
+    rows += _endpoint_rows(status, held_changes, alerts)
     if flap_text := describe_flapping(status):
         rows.append(("flapping", (flap_text, "warn")))
     rows += _override_rows(status)
-    rows += [("site", _site(site, status)) for site in status.get("sites", ())[:20]]
+    rows += [("site", _site_cell(site, status)) for site in status.get("sites", ())[:20]]
     rows += _cluster_rows(status, members)
     rows += _change_rows(status, changes)
     rows += [("zone", _zone(zone, status)) for zone in status["zones"][:20]]
@@ -103,10 +103,10 @@ def _cluster_rows(
     if status["role"] == "waiting" and not status["agents"]:
         yield "agents", "none until this member is part of a cluster"
     elif status["role"] != "removed":
-        yield "agents", _agents(status["agents"])
+        yield "agents", _agents_cell(status["agents"])
     if members and status["election"] == "raft":
-        voters = quorum_summary(members, status)
-        yield "members", (text_of(voters), voters[-1][1])
+        quorum_line = quorum_summary(members, status)
+        yield "members", (text_of(quorum_line), quorum_line[-1][1])
 
 
 def _change_rows(
@@ -114,7 +114,7 @@ def _change_rows(
 ) -> Iterator[Sequence[Cell]]:
     now = status["at"]
     yield "changes", _changes_summary(status)
-    if write_line := last_write(changes, lambda timestamp: since(timestamp, now)):
+    if write_line := last_write(changes, lambda timestamp: age_of(timestamp, now)):
         yield "last write", text_of(write_line)
     if times_s := failover_times_s(changes):
         summary = summarize_failover_times(times_s)
@@ -123,7 +123,7 @@ def _change_rows(
         yield "caches", (cache_note, "warn")
 
 
-def _held_for_healthy_names(
+def _held_changes_of_healthy_names(
     status: messages.Status, changes: Sequence[messages.Change]
 ) -> list[messages.Change]:
     """Return the held and rejected changes that the counts of healthy names would conceal."""
@@ -133,12 +133,12 @@ def _held_for_healthy_names(
     return [c for c in changes if c["state"] == "held" and c["name"] not in unhealthy_names]
 
 
-def _effect_of_approval(changes: Sequence[messages.Change]) -> str:
+def _describe_approval_effect(changes: Sequence[messages.Change]) -> str:
     """Return a clause on what approving the changes would do, or "" if no address would change."""
     additions = {value: None for c in changes for value in c["after"] if value not in c["before"]}
     removals = {value: None for c in changes for value in c["before"] if value not in c["after"]}
     steps = [
-        f"{action} {addresses([*values], NAMES_SHOWN_MAX)}"
+        f"{action} {address_list([*values], NAMES_SHOWN_MAX)}"
         for action, values in (("add", additions), ("withdraw", removals))
         if values
     ]
@@ -146,32 +146,32 @@ def _effect_of_approval(changes: Sequence[messages.Change]) -> str:
 
 
 def _endpoint_rows(
-    status: messages.Status, held: Sequence[messages.Change], alerts: Sequence[messages.Attention]
+    status: messages.Status, holds: Sequence[messages.Change], alerts: Sequence[messages.Attention]
 ) -> list[Sequence[Cell]]:
     """Return the endpoints' health and the addresses in DNS, in two rows if they may not match.
 
-    The effect of the `held` changes is omitted if each has an alert of its own in `alerts`.
+    The effect of the `holds` changes is omitted if each has an alert of its own in `alerts`.
     """
     if not status["endpoints"]["total"]:
         return []
-    health, records = _endpoint_counts(status), addresses_in_dns(status)
-    if held or status["loadbalancers"]["unknown"] or status["unread_names"]:
+    health_text, records_text = _endpoint_counts(status), dns_addresses_text(status)
+    if holds or status["loadbalancers"]["unknown"] or status["unread_names"]:
         described_ids = [alert.get("about", {}).get("held") for alert in alerts]
-        if any([change["id"]] not in described_ids for change in held):
-            records += _effect_of_approval(held)
-        return [("endpoints", health), ("records", records)]
-    return [("endpoints", f"{health}; {records}")]
+        if any([change["id"]] not in described_ids for change in holds):
+            records_text += _describe_approval_effect(holds)
+        return [("endpoints", health_text), ("records", records_text)]
+    return [("endpoints", f"{health_text}; {records_text}")]
 
 
 def _endpoint_counts(status: messages.Status) -> str:
-    up, total = status["endpoints"]["living"], status["endpoints"]["total"]
+    num_up, total = status["endpoints"]["living"], status["endpoints"]["total"]
     if is_health_unknown(status):
         return f"{total:,}, health unknown"
-    text = f"{up:,} of {total:,} up"
+    text = f"{num_up:,} of {total:,} up"
     has_drains = any(entry["kind"] == "drain" for entry in status.get("overrides", ()))
-    if status["loadbalancers"]["unknown"] and up < total:
-        return f"{text}, {total - up:,} {'down, drained' if has_drains else 'down'} or unknown"
-    return f"{text} and not drained" if has_drains and up < total else text
+    if status["loadbalancers"]["unknown"] and num_up < total:
+        return f"{text}, {total - num_up:,} {'down, drained' if has_drains else 'down'} or unknown"
+    return f"{text} and not drained" if has_drains and num_up < total else text
 
 
 def describe_flapping(status: messages.Status) -> str:
@@ -189,7 +189,7 @@ def _override_rows(status: messages.Status) -> list[Sequence[Cell]]:
     for entry in overrides:
         scope = f" in {entry['lb']}" if entry["lb"] else ""
         ends = format_expiry(entry["expires_at"], now)
-        age = since(entry["created_at"], now)
+        age = age_of(entry["created_at"], now)
         text = (
             f"{override_target(entry)}{scope}{match_note(entry)}, {attribution(entry, age)}, {ends}"
         )
@@ -208,40 +208,40 @@ def describe_failed_addresses(summary: messages.DeadInDns, age: str, *, brief: b
     names = [entry["name"] for entry in summary["of"][:NAMES_SHOWN_MAX]]
     if extra_count := summary["names"] - len(names):
         names.append(count(extra_count, "more name"))
-    where = f"{'in DNS for' if summary['observed'] else 'still published for'} {join_words(names)}"
+    phrase = f"{'in DNS for' if summary['observed'] else 'still published for'} {join_words(names)}"
     if summary["addresses"] == 1:
         address = record_value(summary["of"][0]["addresses"][0])
-        return f"{address} has been down for {age} but is {where}"
-    text = f"{summary['addresses']:,} failed addresses are {where}"
+        return f"{address} has been down for {age} but is {phrase}"
+    text = f"{summary['addresses']:,} failed addresses are {phrase}"
     text_with_age = f"{text}; the first failed {age} ago"
     return text if brief and len(text_with_age) > _BANNER_LENGTH_MAX else text_with_age
 
 
-def _site(site: messages.Site, status: messages.Status) -> Cell:
-    up, total = site["addresses"]["living"], site["addresses"]["total"]
-    in_dns = f"{site['published_addresses']:,} {_in_dns_or_zone(status)}"
+def _site_cell(site: messages.Site, status: messages.Status) -> Cell:
+    healthy_count, total = site["addresses"]["living"], site["addresses"]["total"]
+    suffix = f"{site['published_addresses']:,} {_location_label(status)}"
     if override := site["override"]:
         # Omit the number that is up: it reflects the override, not the health checks.
         label = f"{OVERRIDE_LABELS[override['kind']]} by {override['by']}"
-        return f"{site['name']}: {label}; {count(total, 'address', 'addresses')}, {in_dns}", "warn"
-    health = "health unknown" if is_health_unknown(status) else f"{up:,} of {total:,} up"
-    return f"{site['name']}: {health}, {in_dns}", "warn" if up < total else ""
+        return f"{site['name']}: {label}; {count(total, 'address', 'addresses')}, {suffix}", "warn"
+    health = "health unknown" if is_health_unknown(status) else f"{healthy_count:,} of {total:,} up"
+    return f"{site['name']}: {health}, {suffix}", "warn" if healthy_count < total else ""
 
 
-def addresses_in_dns(status: messages.Status, *, is_stale: bool = False) -> str:
+def dns_addresses_text(status: messages.Status, *, is_stale: bool = False) -> str:
     """Describe how many addresses are in DNS, without reporting unread records as zero.
 
     `is_stale` is true if the console has lost its connection to the daemon.
     """
-    unread_count, names = status["unread_names"], status["loadbalancers"]["total"]
+    unread_count, lb_count = status["unread_names"], status["loadbalancers"]["total"]
     if status["provider"] is None:
         return "nothing is published (no provider)"
-    if unread_count == names:
+    if unread_count == lb_count:
         return unread_reason(status)
     text = format_published_count(status)
     if is_stale or any(zone["error"] for zone in status["zones"]):
         text += " (last known state)"
-    elif _in_dns_or_zone(status) != "in DNS":
+    elif _location_label(status) != "in DNS":
         text += " (not confirmed by the name servers)"
     if unread_count:
         text += f"; records not read for {count(unread_count, 'name')}"
@@ -262,11 +262,11 @@ def unread_reason(status: messages.Status) -> str:
 def format_published_count(status: messages.Status) -> str:
     """Format the number of published addresses, such as `2 addresses in DNS`."""
     return (
-        f"{count(status['published_addresses'], 'address', 'addresses')} {_in_dns_or_zone(status)}"
+        f"{count(status['published_addresses'], 'address', 'addresses')} {_location_label(status)}"
     )
 
 
-def _in_dns_or_zone(status: messages.Status) -> str:
+def _location_label(status: messages.Status) -> str:
     """Return "in DNS", or "in the zone" if the name servers disagree or could not be checked."""
     is_seen = status.get("dns") not in ("unanswered", "unasked", "unknown")
     return "in DNS" if is_seen and not any(z["error"] for z in status["zones"]) else "in the zone"
@@ -283,13 +283,13 @@ def check_page(status: messages.Status, terminal: Terminal) -> list[str]:
     alerts = [alert for alert in root_cause_alerts(status) if alert["severity"] != "info"]
     if not alerts and status["leader"] is None:
         reason = "this is a dry run" if status["dry_run"] else "there is no leader"
-        return [f"{terminal.mark('warn')} DNS is not being updated: {reason}"]
+        return [f"{terminal.symbol('warn')} DNS is not being updated: {reason}"]
     if not alerts:
-        return [f"{terminal.mark('good')} no action required"]
+        return [f"{terminal.symbol('good')} no action required"]
     return alerts_page(alerts, status["at"], terminal)
 
 
-def _status_head(
+def _status_header_lines(
     status: messages.Status, members: Sequence[messages.Member], terminal: Terminal
 ) -> list[str]:
     label, tone, detail = headline(status, members)
@@ -316,15 +316,15 @@ def _status_head(
         clock(status["at"], status["at"]),
     ]
     lines = [title_line, *paragraph(detail, terminal), *_join_fields(parts, terminal)]
-    if (failed := status.get("dead_in_dns")) and failed["since"] is not None:
-        text = sanitize(describe_failed_addresses(failed, since(failed["since"], status["at"])))
-        if not failed["observed"] and any(zone["error"] for zone in status["zones"]):
+    if (summary := status.get("dead_in_dns")) and summary["since"] is not None:
+        text = sanitize(describe_failed_addresses(summary, age_of(summary["since"], status["at"])))
+        if not summary["observed"] and any(zone["error"] for zone in status["zones"]):
             text += " (last known state)"
         lines += [terminal.paint(line, "bad") for line in paragraph(text, terminal)]
     for pause in status["pauses"]:
         scope = sanitize(pause["scope"]) or "all DNS updates"
         expiry = format_expiry(pause["expires_at"], status["at"])
-        age = since(pause["created_at"], status["at"])
+        age = age_of(pause["created_at"], status["at"])
         lines += paragraph(
             f"PAUSED: {scope}, {sanitize(attribution(pause, age))}, {expiry}", terminal
         )
@@ -335,7 +335,7 @@ def _join_fields(fields: Sequence[str], terminal: Terminal) -> list[str]:
     """Join the fields with dots, starting a new line rather than splitting a field."""
     lines = [fields[0]]
     for field in fields[1:]:
-        joined_line = f"{lines[-1]} {terminal.mark('dot')} {field}"
+        joined_line = f"{lines[-1]} {terminal.symbol('dot')} {field}"
         if terminal.width and len(joined_line) > terminal.width:
             lines.append(field)
         else:
@@ -343,17 +343,17 @@ def _join_fields(fields: Sequence[str], terminal: Terminal) -> list[str]:
     return [line for text in lines for line in paragraph(text, terminal)]
 
 
-def _loadbalancer_counts(
+def _lb_counts_row(
     status: messages.Status, held_changes: Sequence[messages.Change]
 ) -> tuple[Cell, Cell]:
-    lbs = status["loadbalancers"]
-    if not lbs["total"]:
+    counts = status["loadbalancers"]
+    if not counts["total"]:
         return "names", "there are no load balancers"
-    kinds = ("healthy", "degraded", "down", "unknown")
-    parts = [f"{lbs[k]:,} {k}" for k in kinds if lbs[k]]  # type: ignore[literal-required]
-    text = parts[0] if len(parts) == 1 else f"{lbs['total']:,} ({', '.join(parts)})"
-    if lbs["healthy"] and names_may_not_resolve(status):
-        parts[0] = f"{lbs['healthy']:,} with healthy endpoints"
+    states = ("healthy", "degraded", "down", "unknown")
+    parts = [f"{counts[k]:,} {k}" for k in states if counts[k]]  # type: ignore[literal-required]
+    text = parts[0] if len(parts) == 1 else f"{counts['total']:,} ({', '.join(parts)})"
+    if counts["healthy"] and names_may_not_resolve(status):
+        parts[0] = f"{counts['healthy']:,} with healthy endpoints"
         text = f"{', '.join(parts)}, but no name server gives dnslb a usable response"
     names = sorted({change["name"] for change in held_changes})
     if len(names) == 1:
@@ -363,14 +363,14 @@ def _loadbalancer_counts(
     return "names", text
 
 
-def _agents(agents: Sequence[messages.Agent]) -> Cell:
+def _agents_cell(agents: Sequence[messages.Agent]) -> Cell:
     if not agents:
         return "no health agents are configured", "warn"
     stale_agents = [agent for agent in agents if not agent["fresh"]]
     suspect_agents = [agent for agent in agents if agent["suspect"]]
     text = f"{len(agents) - len(stale_agents)} of {len(agents)} reporting"
-    if never_seen := [agent["name"] for agent in stale_agents if agent["age_seconds"] is None]:
-        text += f"; no report from {', '.join(never_seen)} since this instance started"
+    if missing_agents := [agent["name"] for agent in stale_agents if agent["age_seconds"] is None]:
+        text += f"; no report from {', '.join(missing_agents)} since this instance started"
     for agent in stale_agents:
         if (age_s := agent["age_seconds"]) is not None:
             last_seen = f"last reported {duration_text(age_s)} ago"
@@ -386,15 +386,15 @@ def _changes_summary(status: messages.Status) -> Cell:
     counts = ((pending_count, "pending"), (held_count, "held for approval"), (rejected, "rejected"))
     text = ", ".join(f"{total:,} {state}" for total, state in counts if total)
     if not pending_count and (blocked_lbs := _names_blocked_by_zone_errors(status)):
-        more = f" and {count(len(blocked_lbs) - 1, 'more name')}" if len(blocked_lbs) > 1 else ""
+        extra = f" and {count(len(blocked_lbs) - 1, 'more name')}" if len(blocked_lbs) > 1 else ""
         cause = _blocking_cause({lb["zone"] for lb in blocked_lbs}, status)
         suffix = f"; {text}" if text else ""
-        return f"blocked for {blocked_lbs[0]['name']}{more} {cause}{suffix}", "warn"
+        return f"blocked for {blocked_lbs[0]['name']}{extra} {cause}{suffix}", "warn"
     if not text:
         # dnslb plans no withdrawal for an address that it keeps by mistake, or cannot judge.
         blocked_count = sum(alert["kind"] == Kind.FAILOVER_BLOCKED for alert in status["attention"])
-        if names := max(blocked_count, status.get("withdrawing", 0)):
-            return f"failover is blocked for {count(names, 'name')}", "warn"
+        if name_count := max(blocked_count, status.get("withdrawing", 0)):
+            return f"failover is blocked for {count(name_count, 'name')}", "warn"
         return "none pending"
     return f"{text}; see dnslbctl changes", "warn" if held_count else ""
 
@@ -436,11 +436,11 @@ def _zone(zone: messages.Zone, status: messages.Status) -> Cell:
     if writer is not None:
         text += f", managed by the leader {writer['id']}"
     elif zone["last_read_at"]:
-        text += f", read {since(zone['last_read_at'], now)} ago"
+        text += f", read {age_of(zone['last_read_at'], now)} ago"
     else:
         text += ", not read yet"
     if zone["last_success_at"] and writer is None:
-        text += f", last written {since(zone['last_success_at'], now)} ago"
+        text += f", last written {age_of(zone['last_success_at'], now)} ago"
     if zone["unverified"]:
         text += f", not verified on its name servers ({zone['unverified']})"
     if zone["in_flight"]:
@@ -449,7 +449,7 @@ def _zone(zone: messages.Zone, status: messages.Status) -> Cell:
         text += f"; writes blocked ({zone['blocked']})"
     for lag in zone["lagging"]:
         condition = "without a usable response" if lag["silent"] else "lagging"
-        text += f"; {lag['server']} {condition} for {since(lag['since'], now)}"
+        text += f"; {lag['server']} {condition} for {age_of(lag['since'], now)}"
     lame_servers = zone.get("not_serving")
     # Older daemons do not send the `not_serving` field, so extract it from the message in their
     # `unasked` field.
@@ -468,7 +468,7 @@ def _zone(zone: messages.Zone, status: messages.Status) -> Cell:
 def _is_zone_error_shown(zone: messages.Zone, status: messages.Status) -> bool:
     """Return whether the page shows the zone's error in an alert, its own or its root cause's."""
     # The alert for several failing zones quotes only the first error.
-    shown = {
+    keys = {
         (alert["kind"], alert["subject"])
         for alert in root_cause_alerts(status)
         if alert["severity"] != "info" and alert["kind"] != Kind.ZONE_ERRORS
@@ -478,28 +478,28 @@ def _is_zone_error_shown(zone: messages.Zone, status: messages.Status) -> bool:
         for alert in status["attention"]
         if (alert["kind"], alert["subject"]) == (Kind.ZONE_ERROR, zone["name"])
     }
-    return ("zone-error", zone["name"]) in shown or any(subject in causes for _, subject in shown)
+    return ("zone-error", zone["name"]) in keys or any(subject in causes for _, subject in keys)
 
 
 def _unhealthy_names_table(status: messages.Status, terminal: Terminal) -> list[str]:
     rows: list[Sequence[Cell]] = []
     for lb in status["troubled"]:
-        mark, tone = STATES[lb["state"]]
-        endpoints = lb["endpoints"]
+        mark, tone = STATE_STYLE[lb["state"]]
+        endpoint_counts = lb["endpoints"]
         is_known = lb["published"] is not None
         rows.append(
             (
                 lb["name"],
-                (f"{terminal.mark(mark)} {lb['state']}", tone),
-                f"{up_count(lb['state'], endpoints['living'])} of {endpoints['total']}",
+                (f"{terminal.symbol(mark)} {lb['state']}", tone),
+                f"{up_count(lb['state'], endpoint_counts['living'])} of {endpoint_counts['total']}",
                 str(len(lb["published"] or ())) if is_known else "?",
                 lb["frozen"] or lb["sentence"],
             )
         )
     lines = table(("NAME", "STATE", "UP", "IN DNS", "REASON"), rows, terminal)
-    lbs = status["loadbalancers"]
-    if (more := lbs["total"] - lbs["healthy"] - len(rows)) > 0:
+    lb_counts = status["loadbalancers"]
+    if (n_extra := lb_counts["total"] - lb_counts["healthy"] - len(rows)) > 0:
         lines.append(
-            f"and {count(more, 'more name')} that {'is' if more == 1 else 'are'} not healthy"
+            f"and {count(n_extra, 'more name')} that {'is' if n_extra == 1 else 'are'} not healthy"
         )
     return lines

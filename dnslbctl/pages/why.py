@@ -13,11 +13,11 @@ from dnslbctl.pages.endpoints import (
     namer,
     summarize_votes,
 )
-from dnslbctl.state.endpoint_filters import RANK_HEALTHY, sort_endpoints, urgency
+from dnslbctl.state.endpoint_filters import RANK_HEALTHY, endpoint_urgency, sort_endpoints
 from dnslbctl.text import sparkline
 from dnslbctl.text.display_terms import (
     RULE_LABELS,
-    STATES,
+    STATE_STYLE,
     RenderContext,
     attribution,
     effective_state_suffix,
@@ -28,14 +28,14 @@ from dnslbctl.text.output import (
     Cell,
     Line,
     Terminal,
-    addresses,
+    address_list,
+    age_of,
     clock,
     duration_text,
     format_expiry,
     paragraph,
     record_value,
     sanitize,
-    since,
     table,
 )
 
@@ -49,7 +49,7 @@ _CHECKS_MAX = 4
 
 
 def why_page(
-    why: messages.Why,
+    resp: messages.Why,
     now: str,
     terminal: Terminal,
     *,
@@ -62,35 +62,39 @@ def why_page(
     every vote is then listed, and no change is shown as in progress. `rejected` has the ids of
     the held changes that an operator rejected.
     """
-    past = not (why["endpoints"] or why.get("sources") or (why["frozen"] and not in_past))
-    lines = [_title(why, now, terminal, is_history_only=past), *_explanation(why, terminal), ""]
-    lines += table(("", ""), _summary_rows(why, now, in_past=in_past), terminal)
+    is_old = not (resp["endpoints"] or resp.get("sources") or (resp["frozen"] and not in_past))
+    lines = [_title(resp, now, terminal, is_history_only=is_old), *_explanation(resp, terminal), ""]
+    lines += table(("", ""), _summary_rows(resp, now, in_past=in_past), terminal)
     open_changes = [
         change
-        for change in why["changes"]
+        for change in resp["changes"]
         if change["state"] in _OPEN_STATES and not (in_past or is_rejected(change, rejected))
     ]
     if open_changes:
         lines += ["", terminal.paint("changes in progress", "bold")]
-        lines += changes_page(open_changes, now, terminal, why.get("blockers", ()))
-    up_endpoints, name_of = [], namer(why["endpoints"])
-    for endpoint in sort_endpoints(why["endpoints"], ["state"]):
-        if urgency(endpoint) == RANK_HEALTHY and not in_past:
+        lines += changes_page(open_changes, now, terminal, resp.get("blockers", ()))
+    up_endpoints, get_name = [], namer(resp["endpoints"])
+    for endpoint in sort_endpoints(resp["endpoints"], ["state"]):
+        if endpoint_urgency(endpoint) == RANK_HEALTHY and not in_past:
             up_endpoints.append(endpoint)
         else:
-            lines += ["", *_endpoint(endpoint, name_of(endpoint), why, terminal, in_past=in_past)]
+            lines += ["", *_endpoint(endpoint, get_name(endpoint), resp, terminal, in_past=in_past)]
     if up_endpoints:
-        lines += ["", *table(("",) * 6, _healthy_rows(up_endpoints, why, terminal), terminal)]
-    if past:
+        lines += ["", *table(("",) * 6, _healthy_rows(up_endpoints, resp, terminal), terminal)]
+    if is_old:
         lines += ["", "No votes are stored for that time; see dnslbctl events."]
-    if done := [change for change in why["changes"] if change not in open_changes]:
-        newest = done[:_PAST_DECISIONS_MAX]
-        count_note = f" (latest {len(newest)} of {len(done)})" if len(newest) < len(done) else ""
+    if old_changes := [change for change in resp["changes"] if change not in open_changes]:
+        entries = old_changes[:_PAST_DECISIONS_MAX]
+        count_note = (
+            f" (latest {len(entries)} of {len(old_changes)})"
+            if len(entries) < len(old_changes)
+            else ""
+        )
         lines += ["", terminal.paint(f"earlier changes{count_note}", "bold")]
-        lines += changes_page(newest, now, terminal, rejected=rejected)
-    if why["history"]:
+        lines += changes_page(entries, now, terminal, rejections=rejected)
+    if resp["history"]:
         lines += ["", terminal.paint("earlier decisions, newest first", "bold")]
-        lines += _decisions_table(why["history"][-_PAST_DECISIONS_MAX:], now, terminal)
+        lines += _decisions_table(resp["history"][-_PAST_DECISIONS_MAX:], now, terminal)
     return lines
 
 
@@ -98,8 +102,8 @@ def _title(report: messages.Why, now: str, terminal: Terminal, *, is_history_onl
     name = terminal.paint(sanitize(report["name"]), "bold")
     if is_history_only:
         return f"{name}  as of {clock(report['at'], now)}"
-    mark, tone = STATES[report["state"]]
-    state = terminal.paint(f"[{terminal.mark(mark)} {report['state']}]", tone)
+    mark, tone = STATE_STYLE[report["state"]]
+    state = terminal.paint(f"[{terminal.symbol(mark)} {report['state']}]", tone)
     if report["published"] is not None and set(report["published"]) != set(report["desired"]):
         state += f"  {terminal.paint('[DNS out of sync]', 'warn')}"
     return f"{name}  {state}  at {clock(report['at'], now)}"
@@ -125,7 +129,7 @@ def _decisions_table(
     for decision in reversed(history):
         desired_values = decision["desired"]
         fits_cell = len(desired_values) <= addresses_per_cell(terminal)
-        cell = addresses(desired_values) if fits_cell else f"{len(desired_values):,} addresses"
+        cell = address_list(desired_values) if fits_cell else f"{len(desired_values):,} addresses"
         if not desired_values and decision["rule"] in ("unknown", "frozen"):
             cell = "no change"  # "none" would read as a decision to delete the records
         rows.append((clock(decision["at"], now), cell, decision["sentence"]))
@@ -153,13 +157,13 @@ def _rule_label(report: messages.Why) -> str:
     return RULE_LABELS.get(report["rule"], report["rule"])
 
 
-def _origins(declared_by: Sequence[messages.DeclaredBy]) -> list[str]:
+def _declared_by_labels(declared_by: Sequence[messages.DeclaredBy]) -> list[str]:
     parts = (filter(None, (entry["object"], entry["source"])) for entry in declared_by)
     return [sanitize(" in ".join(fields)) for fields in parts]
 
 
 def _source_rows(report: messages.Why) -> list[Sequence[Cell]]:
-    if origins := _origins(report.get("declared_by", ())):
+    if origins := _declared_by_labels(report.get("declared_by", ())):
         return [("" if i else "declared by", origin) for i, origin in enumerate(origins)]
     sources = report.get("sources")
     return [("discovery", ", ".join(map(sanitize, sources)))] if sources else []
@@ -167,24 +171,24 @@ def _source_rows(report: messages.Why) -> list[Sequence[Cell]]:
 
 def _summary_rows(report: messages.Why, now: str, *, in_past: bool) -> list[Sequence[Cell]]:
     """Return the table rows for the current and desired records, and what blocks a write."""
-    published, desired = report["published"], report["desired"]
-    if published is not None:  # use the same order as `desired`, so that differences stand out
-        published = sorted(published, key=lambda a: desired.index(a) if a in desired else -1)
+    zone_values, targets = report["published"], report["desired"]
+    if zone_values is not None:  # use the same order as `desired`, so that differences stand out
+        zone_values = sorted(zone_values, key=lambda a: targets.index(a) if a in targets else -1)
     served = report.get("answered")
     rows: list[Sequence[Cell]] = [
         (
             "in DNS" if served is None else "in the zone",
-            _no_records_label(report) if published == [] else addresses(published),
+            _no_records_label(report) if zone_values == [] else address_list(zone_values),
         ),
-        ("desired", _desired_cell(published, desired)),
+        ("desired", _desired_cell(zone_values, targets)),
         ("rule", _rule_label(report)),
         ("zone", zone_label(report["zone"], report) if report["zone"] else ("unknown", "warn")),
     ]
     if served is not None:
-        rows.insert(1, ("returned", (f"{addresses(served)} (across all name servers)", "warn")))
+        rows.insert(1, ("returned", (f"{address_list(served)} (across all name servers)", "warn")))
     rows += _source_rows(report)
     if checks := [*dict.fromkeys(map(_check_pattern, report["endpoints"]))]:
-        rows.append(("check", addresses(checks, _CHECKS_MAX)))
+        rows.append(("check", address_list(checks, _CHECKS_MAX)))
     if writes := [change for change in report["changes"] if change["applied_at"]]:
         newest_write = max(writes, key=lambda change: change["applied_at"] or "")
         rows.append(("log", f"search for id={newest_write['id']}"))
@@ -207,7 +211,7 @@ def _check_pattern(endpoint: messages.Endpoint) -> str:
 
 
 def _desired_cell(published_values: list[str] | None, desired_values: list[str]) -> Cell:
-    text = addresses(desired_values)
+    text = address_list(desired_values)
     if published_values is None:
         return text
     if sorted(published_values) == sorted(desired_values):
@@ -217,12 +221,13 @@ def _desired_cell(published_values: list[str] | None, desired_values: list[str])
     return f"{text} ({' '.join([*removals, *additions])})", "warn"
 
 
-def _dns_presence(endpoint: messages.Endpoint, served: list[str] | None) -> str:
+def _dns_presence_label(endpoint: messages.Endpoint, served_ips: list[str] | None) -> str:
     """Describe how an endpoint appears in DNS, or return "" if it does not appear.
 
-    `served` lists the addresses that the name servers return, if they differ from those written.
+    `served_ips` lists the addresses that the name servers return, if they differ from those
+    written.
     """
-    is_served = endpoint["published"] if served is None else endpoint["address"] in served
+    is_served = endpoint["published"] if served_ips is None else endpoint["address"] in served_ips
     if endpoint["published"]:
         return "in DNS" if is_served else "in the zone, but not served yet"
     return "still returned by a name server" if is_served else ""
@@ -234,20 +239,20 @@ def _healthy_rows(
     terminal: Terminal,
 ) -> Iterator[Sequence[Cell]]:
     """Yield one compact table row for each endpoint that needs no attention."""
-    now, served_values, name_of = report["at"], report.get("answered"), namer(report["endpoints"])
+    now, served_values, get_name = report["at"], report.get("answered"), namer(report["endpoints"])
     for endpoint in endpoints:
-        mark, tone = STATES["up"]
-        absence = "not in DNS yet" if endpoint["address"] in report["desired"] else "not in DNS"
+        mark, tone = STATE_STYLE["up"]
+        absent_text = "not in DNS yet" if endpoint["address"] in report["desired"] else "not in DNS"
         votes = endpoint["votes"]
         rtts = [format_round_trip(vote) for vote in votes.values()]
-        reports = [f"{agent}: {v['message']}" for agent, v in votes.items() if v["message"]]
+        agent_messages = [f"{agent}: {v['message']}" for agent, v in votes.items() if v["message"]]
         yield (
-            (name_of(endpoint), "bold"),
-            (f"{terminal.mark(mark)} up for {since(endpoint['since'], now)}", tone),
-            _dns_presence(endpoint, served_values) or endpoint.get("omission", absence),
+            (get_name(endpoint), "bold"),
+            (f"{terminal.symbol(mark)} up for {age_of(endpoint['since'], now)}", tone),
+            _dns_presence_label(endpoint, served_values) or endpoint.get("omission", absent_text),
             summarize_votes(endpoint),
             ("".join(rtts), "dim"),
-            "; ".join(map(sanitize, reports[:3])),
+            "; ".join(map(sanitize, agent_messages[:3])),
         )
 
 
@@ -260,12 +265,12 @@ def _endpoint(
     in_past: bool,
 ) -> list[str]:
     now, served_values = report["at"], report.get("answered")
-    mark, tone = STATES[endpoint["state"]]
-    state_label = terminal.paint(f"{terminal.mark(mark)} {endpoint['state']}", tone)
+    mark, tone = STATE_STYLE[endpoint["state"]]
+    state_label = terminal.paint(f"{terminal.symbol(mark)} {endpoint['state']}", tone)
     absent_label = "DNS state unknown" if report["published"] is None else "not in DNS"
-    dns_state = _dns_presence(endpoint, served_values) or absent_label
+    dns_state = _dns_presence_label(endpoint, served_values) or absent_label
     treatment_note = effective_state_suffix(endpoint["state"], endpoint["counts_as"])
-    state_detail = f"{since(endpoint['since'], now)}{treatment_note}, {dns_state}"
+    state_detail = f"{age_of(endpoint['since'], now)}{treatment_note}, {dns_state}"
     lines = [f"{terminal.paint(sanitize(name), 'bold')}  {state_label} for {state_detail}"]
     lines += paragraph(_capitalize(endpoint["reason"]), terminal, 2)
     if override := endpoint["override"]:
@@ -290,14 +295,14 @@ def _endpoint(
         return lines
     rows = []
     for agent, vote in endpoint["votes"].items():
-        vote_mark, vote_tone = STATES[vote["vote"]]
-        age = vote["age_seconds"]
-        last_seen = "no report" if age is None else f"{duration_text(age)} ago"
+        vote_mark, vote_tone = STATE_STYLE[vote["vote"]]
+        age_s = vote["age_seconds"]
+        last_seen_text = "no report" if age_s is None else f"{duration_text(age_s)} ago"
         rows.append(
             (
                 agent,
-                (f"{terminal.mark(vote_mark)} {vote['vote']}", vote_tone),
-                (last_seen, "dim"),
+                (f"{terminal.symbol(vote_mark)} {vote['vote']}", vote_tone),
+                (last_seen_text, "dim"),
                 (format_round_trip(vote), "dim"),
                 vote["message"],
             )
@@ -326,22 +331,22 @@ def balancer_lines(
         [(sanitize(head["frozen"] or head["sentence"]), "bad" if head["frozen"] else "")],
     ]
     published_values, desired_values = head["published"], head["desired"]
-    dns_cell = (addresses(published_values, SHOWN_MAX), "")
+    dns_cell = (address_list(published_values, SHOWN_MAX), "")
     if published_values is None:
         lines.append([("in DNS  ", "dim"), ("not read yet", "warn")])
     elif sorted(published_values) == sorted(desired_values):
         lines.append([("in DNS  ", "dim"), dns_cell, ("  (in sync)", "dim")])
     else:
         lines.append([("in DNS  ", "dim"), dns_cell])
-        lines.append([("desired ", "dim"), (addresses(desired_values, SHOWN_MAX), "warn")])
-    if origins := _origins(head.get("declared_by", ())):
-        lines.append([("declared by  ", "dim"), (addresses(origins, SHOWN_MAX), "")])
+        lines.append([("desired ", "dim"), (address_list(desired_values, SHOWN_MAX), "warn")])
+    if origins := _declared_by_labels(head.get("declared_by", ())):
+        lines.append([("declared by  ", "dim"), (address_list(origins, SHOWN_MAX), "")])
     elif sources := head.get("sources"):
-        lines.append([("discovery  ", "dim"), (addresses(sources, SHOWN_MAX), "")])
+        lines.append([("discovery  ", "dim"), (address_list(sources, SHOWN_MAX), "")])
     if delays_s:
-        strip = sparkline.duration_sparkline(delays_s, context.terminal.unicode)
+        sparkline_text = sparkline.duration_sparkline(delays_s, context.terminal.unicode)
         last_note = f"  the last one took {duration_text(delays_s[-1])}"
-        lines.append([("time to withdraw  ", "dim"), (strip, ""), (last_note, "dim")])
+        lines.append([("time to withdraw  ", "dim"), (sparkline_text, ""), (last_note, "dim")])
     return lines
 
 

@@ -83,7 +83,7 @@ def run(argv: Sequence[str]) -> int:
     """Run `raftadmin` with the given arguments and return its exit code."""
     try:
         options, positionals = _parse_options([*argv])
-        command, call = _parse_invocation(options, positionals)
+        command, invocation = _parse_invocation(options, positionals)
     except _HelpRequested:
         commands = help_lines(RAFTADMIN_PREFIX)
         sys.stderr.write("\n".join([_USAGE, *commands, ""]))
@@ -95,7 +95,7 @@ def run(argv: Sequence[str]) -> int:
         log(str(error))
         return 2
     try:
-        _invoke(command, call)
+        _invoke(command, invocation)
     except cli.UsageError as error:
         log(str(error))
         return 1
@@ -125,11 +125,11 @@ def _parse_options(argv: list[str]) -> tuple[dict[str, str], list[str]]:
         arg = argv.pop(0)
         if arg == "--":
             break
-        option, equals, value = arg.removeprefix("-").removeprefix("-").partition("=")
+        option, separator, value = arg.removeprefix("-").removeprefix("-").partition("=")
         if option in ("h", "help"):
             raise _HelpRequested
         if option in _BOOLEAN_FLAGS:
-            if equals and value not in (*_TRUE_VALUES, *_FALSE_VALUES):
+            if separator and value not in (*_TRUE_VALUES, *_FALSE_VALUES):
                 raise cli.UsageError(f"-{option}: expected true or false, not {value!r}")
             options.pop(option, None)
             if value not in _FALSE_VALUES:
@@ -137,8 +137,8 @@ def _parse_options(argv: list[str]) -> tuple[dict[str, str], list[str]]:
         elif option not in _VALUE_FLAGS:
             flag_list = ", ".join(f"-{name}" for name in sorted((*_VALUE_FLAGS, *_BOOLEAN_FLAGS)))
             raise cli.UsageError(f"unknown option {arg!r}; expected one of {flag_list}")
-        elif equals or argv:
-            options[option] = value if equals else argv.pop(0)
+        elif separator or argv:
+            options[option] = value if separator else argv.pop(0)
         else:
             raise cli.UsageError(f"-{option} requires a value")
     return options, argv
@@ -148,7 +148,7 @@ def _parse_invocation(flags: dict[str, str], positionals: list[str]) -> tuple[st
     """Translate a raftadmin command line to its command and the equivalent `dnslbctl` call."""
     target, *command_args = positionals or [""]
     if command_args:
-        command_args[0] = to_snake(command_args[0])
+        command_args[0] = canonical_command(command_args[0])
     command, arguments = parse_raft_command(command_args, RAFTADMIN_PREFIX)
     previous_index = dict(zip(COMMANDS[command], arguments, strict=True)).get("previous_index", "0")
     if not (previous_index.isascii() and previous_index.isdecimal()):
@@ -166,9 +166,9 @@ def _parse_invocation(flags: dict[str, str], positionals: list[str]) -> tuple[st
         options["--leader"] = MULTI_PREFIX + target
     else:
         options["--address"] = target
-    call = cli.Invocation("raft", [command, *arguments], options)
-    cli.check_options(call)
-    return command, call
+    invocation = cli.Invocation("raft", [command, *arguments], options)
+    cli.check_options(invocation)
+    return command, invocation
 
 
 def to_camel(word: str) -> str:
@@ -178,37 +178,37 @@ def to_camel(word: str) -> str:
     return "".join(part[:1].upper() + part[1:] for part in word.split("_"))
 
 
-def to_snake(word: str) -> str:
-    """Return the canonical snake_case name of a command, or `word` itself if it is unknown."""
-    return next((name for name in COMMANDS if to_camel(name) == to_camel(word)), word)
+def canonical_command(command: str) -> str:
+    """Return the canonical snake_case name of a command, or `command` itself if it is unknown."""
+    return next((name for name in COMMANDS if to_camel(name) == to_camel(command)), command)
 
 
 # --------------------------------------------------------------------------------------- the call
 
 
-def _invoke(command: str, call: cli.Invocation) -> None:
+def _invoke(command: str, invocation: cli.Invocation) -> None:
     """Send the command, and log the call and the response as the Go raftadmin does.
 
     Raises `Failed` if there is no response, and `cli.UsageError` for a malformed address.
     """
-    session, client = _connect(call)
-    arguments = call.arguments[1:]
+    session, client = _connect(invocation)
+    arguments = invocation.arguments[1:]
     request: dict[str, object] = {"command": command, "arguments": arguments}
-    if call.has("--async"):
+    if invocation.has("--async"):
         request["async"] = True
-    wait_s = call.seconds("--timeout", COMMAND_TIMEOUT_S)
+    wait_s = invocation.get_seconds("--timeout", COMMAND_TIMEOUT_S)
     if session.json:
         # With -json, skip the log lines that imitate the Go raftadmin. It has no such option, so no
         # existing script expects them.
-        session.show(client.post("/raft", request, wait_s=wait_s).value["values"], list)
+        session.print_result(client.post("/raft", request, wait_s=wait_s).value["values"], list)
         return
     fields = zip(COMMANDS[command], arguments, strict=True)
     log(
         "Invoking "
         f"{to_camel(command)}({to_protobuf_text([(n, _format_argument(n, v)) for n, v in fields])})"
     )
-    in_two_steps = command in ASYNC_COMMANDS and not call.has("--async")
-    if in_two_steps:
+    is_two_step = command in ASYNC_COMMANDS and not invocation.has("--async")
+    if is_two_step:
         # The Go raftadmin starts an operation and then awaits it by token. It discards that token
         # before it exits, so no script can use it. So log both steps with a made-up token, but send
         # a single request; leadership then cannot change between the steps.
@@ -220,7 +220,7 @@ def _invoke(command: str, call: cli.Invocation) -> None:
     except (Denied, Elsewhere):
         raise
     except (Refused, NoLeader) as error:
-        if not in_two_steps:
+        if not is_two_step:
             raise
         log(f"Response: {to_protobuf_text([('error', quote(str(error)))])}")
         return
@@ -229,26 +229,26 @@ def _invoke(command: str, call: cli.Invocation) -> None:
         streams.print_lines(map(output.sanitize, reply["lines"]))
 
 
-def _connect(call: cli.Invocation) -> tuple[CommandSession, Client]:
+def _connect(invocation: cli.Invocation) -> tuple[CommandSession, Client]:
     """Wait until the member accepts connections or, given several, until one of them leads.
 
     Waits indefinitely unless `-timeout` is given.
     """
-    deadline = Deadline(call.seconds("--timeout", math.inf))
-    is_reported = False
+    deadline = Deadline(invocation.get_seconds("--timeout", math.inf))
+    has_logged_wait = False
     while True:
-        session = CommandSession(call, should_warn=False)
+        session = CommandSession(invocation, should_warn=False)
         try:
             client = session.client()
             client.probe()
         except (Unreached, NoLeader) as error:
             if deadline.left_s < RETRY_DELAY_S or not _is_transient(error):
                 raise
-            if not is_reported:
+            if not has_logged_wait:
                 reason = str(error).removesuffix(IS_IT_RUNNING).removesuffix(CHECK_MEMBERS)
-                limit = "until the timeout" if call.has("--timeout") else _NO_LIMIT_TEXT
-                log("Waiting: " + reason.rstrip("; \n") + f"; retrying {limit}")
-                is_reported = True
+                limit_text = "until the timeout" if invocation.has("--timeout") else _NO_LIMIT_TEXT
+                log("Waiting: " + reason.rstrip("; \n") + f"; retrying {limit_text}")
+                has_logged_wait = True
             time.sleep(RETRY_DELAY_S)
         else:
             return session, client
@@ -317,7 +317,7 @@ def _response(command: str, values: Mapping[str, Any]) -> list[tuple[str, Any]]:
         case "state":
             return [("state", values["state"].replace("FOLLOWER", ""))]
         case "get_configuration":
-            return [("servers", _server(server)) for server in values["servers"]]
+            return [("servers", _server_fields(server)) for server in values["servers"]]
         case "stats":
             pairs = sorted((key, str(value)) for key, value in values.items())
             return [("stats", [("key", quote(key)), ("value", quote(v))]) for key, v in pairs]
@@ -325,6 +325,6 @@ def _response(command: str, values: Mapping[str, Any]) -> list[tuple[str, Any]]:
             return [("index", values.get("index"))]
 
 
-def _server(server: Mapping[str, str]) -> list[tuple[str, str]]:
+def _server_fields(server: Mapping[str, str]) -> list[tuple[str, str]]:
     suffrage = "" if server["suffrage"] == "VOTER" else server["suffrage"]
     return [("suffrage", suffrage), *((key, quote(server[key])) for key in ("id", "address"))]

@@ -13,7 +13,7 @@ from dnslbctl.client import Failed
 _LIST_FIELDS = ("owned", "overrides", "pauses", "approvals", "dropped", "deletions")
 
 
-def save(path: str, response: Mapping[str, object]) -> str | None:
+def save_snapshot(path: str, response: Mapping[str, object]) -> str | None:
     """Replace the file with the snapshot in a response, and return why it may be stale, if so.
 
     On any error it raises `Failed` and leaves the file unchanged.

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
     Endpoints = Sequence[messages.Endpoint]
 
-SITE = "site:"
+SITE_PREFIX = "site:"
 
 
 def filter_endpoints(
@@ -23,23 +23,23 @@ def filter_endpoints(
 
     An empty filter matches everything. Raises `Refused` for a site that has no endpoints.
     """
-    sites = [site.casefold().removeprefix(SITE) for site in sites]
-    known = {site.casefold() for endpoint in endpoints if (site := endpoint.get("site"))}
+    sites = [site.casefold().removeprefix(SITE_PREFIX) for site in sites]
+    names = {site.casefold() for endpoint in endpoints if (site := endpoint.get("site"))}
     for site in sites:
-        if site not in known:
+        if site not in names:
             hint = (
-                f"the sites are {', '.join(sorted(known))}" if known else "no endpoint has a site"
+                f"the sites are {', '.join(sorted(names))}" if names else "no endpoint has a site"
             )
             raise Refused(f"no endpoints at site {site!r}; {hint}")
     return [
         endpoint
         for endpoint in endpoints
-        if (not states or not _states(endpoint).isdisjoint(states))
+        if (not states or not _filter_states(endpoint).isdisjoint(states))
         and (not sites or (endpoint.get("site") or "").casefold() in sites)
     ]
 
 
-def _states(endpoint: messages.Endpoint) -> set[str]:
+def _filter_states(endpoint: messages.Endpoint) -> set[str]:
     """Return the --state values that match an endpoint: its health state and any override."""
     states: set[str] = {endpoint["state"]}
     if override := endpoint["override"]:
@@ -84,7 +84,7 @@ def urgency_rank(
     return RANK_HEALTHY if is_expected and not has_down_vote else 6
 
 
-def urgency(endpoint: messages.Endpoint) -> int:
+def endpoint_urgency(endpoint: messages.Endpoint) -> int:
     """Return the sort rank (see `urgency_rank`) of an endpoint from the control API."""
     return urgency_rank(
         endpoint["state"],
@@ -97,19 +97,19 @@ def urgency(endpoint: messages.Endpoint) -> int:
     )
 
 
-_KEYS: dict[str, Callable[[messages.Endpoint], object]] = {
+_SORT_KEY_FUNCTIONS: dict[str, Callable[[messages.Endpoint], object]] = {
     "name": lambda endpoint: endpoint["lb"],
-    "state": urgency,
+    "state": endpoint_urgency,
     "since": lambda endpoint: -from_time(endpoint["since"]),
     "site": lambda endpoint: endpoint.get("site") or "\U0010ffff",
 }
 
 
-def sort_endpoints(endpoints: Endpoints, keys: Sequence[str]) -> Endpoints:
-    """Sort endpoints stably by each of `keys` in turn.
+def sort_endpoints(endpoints: Endpoints, sort_keys: Sequence[str]) -> Endpoints:
+    """Sort endpoints stably by each of `sort_keys` in turn.
 
     "state" puts the worst first, and "since" the most recently changed.
     """
-    for key in reversed(keys):
-        endpoints = sorted(endpoints, key=_KEYS[key])  # type: ignore[arg-type]
+    for key in reversed(sort_keys):
+        endpoints = sorted(endpoints, key=_SORT_KEY_FUNCTIONS[key])  # type: ignore[arg-type]
     return endpoints

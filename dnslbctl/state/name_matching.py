@@ -44,15 +44,15 @@ def similar_names(text: str, names: Iterable[str]) -> list[str]:
     from difflib import SequenceMatcher  # noqa: PLC0415 - only after a typing mistake
 
     def is_similar(name: str) -> bool:
-        typed, known = text.casefold().rstrip(".").split("."), name.partition("@")[0].split(".")
-        while len(typed) > 1 and len(known) > 1 and typed[-1] == known[-1]:
-            del typed[-1], known[-1]
-        return SequenceMatcher(None, ".".join(typed), ".".join(known)).ratio() >= SIMILARITY_MIN
+        labels, lb_parts = text.casefold().rstrip(".").split("."), name.partition("@")[0].split(".")
+        while len(labels) > 1 and len(lb_parts) > 1 and labels[-1] == lb_parts[-1]:
+            del labels[-1], lb_parts[-1]
+        return SequenceMatcher(None, ".".join(labels), ".".join(lb_parts)).ratio() >= SIMILARITY_MIN
 
     return list(filter(is_similar, sorted(set(names))))
 
 
 def format_candidates(names: list[str]) -> str:
     """Format the candidates of an ambiguous name, one per line."""
-    lines = "".join(f"\n  {name}" for name in names[:NAMES_LISTED_MAX])
-    return f"{len(names)} names:{lines}" + and_more(len(names) - NAMES_LISTED_MAX, "\n  ")
+    names_text = "".join(f"\n  {name}" for name in names[:NAMES_LISTED_MAX])
+    return f"{len(names)} names:{names_text}" + and_more(len(names) - NAMES_LISTED_MAX, "\n  ")

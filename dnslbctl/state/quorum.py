@@ -28,17 +28,17 @@ def voters_of(members: Sequence[messages.Member]) -> list[messages.Member]:
     return [member for member in members if member["suffrage"] == "voter"]
 
 
-def quorum(voters: int) -> int:
-    return voters // 2 + 1
+def quorum_size(voter_count: int) -> int:
+    return voter_count // 2 + 1
 
 
-def failure_tolerance(voters: int, reachable_count: int, status: messages.Status) -> int:
+def failure_tolerance(voter_count: int, reachable_count: int, status: messages.Status) -> int:
     """Return the failure tolerance: how many of the `reachable_count` voters may still fail.
 
     A negative result is the number of voters missing for a quorum. While the leader's
     `raft-no-reserve` alert is firing, the result is at most 0, because only the leader knows which
     members can reach each other.
     """
-    tolerance = reachable_count - quorum(voters)
+    tolerance = reachable_count - quorum_size(voter_count)
     has_alert = any(alert["kind"] == Kind.RAFT_NO_RESERVE for alert in status["attention"])
     return min(tolerance, 0) if has_alert else tolerance

@@ -7,13 +7,13 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from dnslbctl.client import Client, Deadline, Failed
-from dnslbctl.state.quorum import quorum, voters_of
+from dnslbctl.state.quorum import quorum_size, voters_of
 from dnslbctl.text.output import count
 
 if TYPE_CHECKING:
     from dnslb.api import messages
 
-    Members = Mapping[str, messages.Member]
+    MembersById = Mapping[str, messages.Member]
 
 CATCH_UP_TIMEOUT_S = 1.0
 """How long to wait for the member list to show a change; a follower learns of it a bit later."""
@@ -21,7 +21,7 @@ _POLL_INTERVAL_S = 0.1
 MEMBERSHIP_COMMANDS = frozenset({"add_voter", "add_nonvoter", "demote_voter", "remove_server"})
 
 
-def fetch_members(client: Client) -> Members | None:
+def fetch_members(client: Client) -> MembersById | None:
     """Return the members by id, or None on an error, which must not fail the command itself."""
     try:
         return {member["id"]: member for member in client.get("/members").value}
@@ -29,26 +29,26 @@ def fetch_members(client: Client) -> Members | None:
         return None
 
 
-def summarize_change(
-    client: Client, command: str, arguments: Sequence[str], old_members: Members | None
+def summarize_member_change(
+    client: Client, command: str, arguments: Sequence[str], old_members: MembersById | None
 ) -> str:
     """Describe a membership command that succeeded, with the resulting voters and quorum.
 
     If the member list does not show the result in time, no numbers are given.
     """
-    id_, deadline = arguments[0], Deadline(CATCH_UP_TIMEOUT_S)
+    name, deadline = arguments[0], Deadline(CATCH_UP_TIMEOUT_S)
     while old_members and (new_members := fetch_members(client)):
-        if _shows_result(command, arguments, new_members.get(id_)):
-            voters = len(voters_of([*new_members.values()]))
-            change = _describe(old_members.get(id_), new_members.get(id_))
-            return f"{id_} {change} ({count(voters, 'voter')}, quorum {quorum(voters)})"
+        if _is_applied(command, arguments, new_members.get(name)):
+            n_voters = len(voters_of([*new_members.values()]))
+            outcome = _describe_change(old_members.get(name), new_members.get(name))
+            return f"{name} {outcome} ({count(n_voters, 'voter')}, quorum {quorum_size(n_voters)})"
         if deadline.left_s <= 0:
             break
         time.sleep(_POLL_INTERVAL_S)
-    return f"{command} {id_} succeeded; see dnslbctl members"
+    return f"{command} {name} succeeded; see dnslbctl members"
 
 
-def _shows_result(command: str, arguments: Sequence[str], member: messages.Member | None) -> bool:
+def _is_applied(command: str, arguments: Sequence[str], member: messages.Member | None) -> bool:
     """Return whether the member's entry, or its absence, is what the command leads to."""
     if member is None:
         return command in ("remove_server", "demote_voter")
@@ -59,14 +59,14 @@ def _shows_result(command: str, arguments: Sequence[str], member: messages.Membe
     return command == "demote_voter" and member["suffrage"] != "voter"
 
 
-def _describe(old: messages.Member | None, new: messages.Member | None) -> str:
-    if new is None:
-        return "was removed from the cluster" if old else "is not a member; nothing changed"
-    role = "a voter" if new["suffrage"] == "voter" else "a non-voter"
-    if old is None:
+def _describe_change(old_member: messages.Member | None, new_member: messages.Member | None) -> str:
+    if new_member is None:
+        return "was removed from the cluster" if old_member else "is not a member; nothing changed"
+    role = "a voter" if new_member["suffrage"] == "voter" else "a non-voter"
+    if old_member is None:
         return f"was added as {role}"
-    if old["suffrage"] != new["suffrage"]:
-        return f"was {'demoted' if old['suffrage'] == 'voter' else 'promoted'} to {role}"
-    if old["address"] != new["address"]:
-        return f"was moved to {new['address']}"
+    if old_member["suffrage"] != new_member["suffrage"]:
+        return f"was {'demoted' if old_member['suffrage'] == 'voter' else 'promoted'} to {role}"
+    if old_member["address"] != new_member["address"]:
+        return f"was moved to {new_member['address']}"
     return f"is already {role}; nothing changed"

@@ -27,10 +27,10 @@ if TYPE_CHECKING:
 EVENTS_MAX = 2000
 OPEN_STATES = ("held", "failed", "applying", "pending", "applied")
 """The states of changes that are not finished, most urgent first."""
-Key = tuple[str, str]
+RowKey = tuple[str, str]
 """The key of an endpoint: its load balancer's name and its `EndpointRow.id`."""
-_PARTS = frozenset({"status", "agents", "members", "changes", "orders", "events", "rows"})
-_STATES = ("down", "unknown", "degraded", "healthy")
+_MODEL_SECTIONS = frozenset({"status", "agents", "members", "changes", "orders", "events", "rows"})
+_STATES_BY_URGENCY = ("down", "unknown", "degraded", "healthy")
 
 
 class EndpointRow(NamedTuple):
@@ -60,11 +60,11 @@ class EndpointRow(NamedTuple):
             return self.endpoint
         return f"{self.endpoint}={self.address}"
 
-    def recent_history(self, minute: int, count: int) -> str:
-        """Return the endpoint's health during the `count` minutes up to `minute`, as one character
+    def recent_history(self, end_minute: int, minute_count: int) -> str:
+        """Return the endpoint's health during the `minute_count` minutes up to `end_minute`, as one character
         per minute in the format of `Endpoint.history`.
         """
-        return _levels(self.history_from, self.history, minute, count)
+        return _levels(self.history_from, self.history, end_minute, minute_count)
 
     @property
     def urgency(self) -> int:
@@ -92,8 +92,8 @@ class BalancerModel:
     """One load balancer and its endpoint rows, with cached sort order, counts and history."""
 
     __slots__ = (
-        *("_counts", "_health", "_sorted_keys", "_search_texts", "_urgency"),
-        *("head", "name", "positions", "rows", "address_counts"),
+        *("_counts", "_health_cache", "_sorted_keys", "_search_texts", "_urgency"),
+        *("head", "name", "row_index_by_key", "rows", "address_counts"),
     )
 
     def __init__(
@@ -102,13 +102,13 @@ class BalancerModel:
         self.name = name
         self.head = head
         self.rows = rows
-        self.positions: dict[Key, int] = {(name, row.id): i for i, row in enumerate(rows)}
+        self.row_index_by_key: dict[RowKey, int] = {(name, row.id): i for i, row in enumerate(rows)}
         # The number of endpoints of each address.
         self.address_counts = Counter([row.address for row in rows])
-        self._sorted_keys: list[Key] | None = None
+        self._sorted_keys: list[RowKey] | None = None
         self._counts: Counter[str] | None = None
         self._urgency: tuple[bool, int, int, float, str] | None = None
-        self._health: tuple[int, list[float | None]] = (0, [])
+        self._health_cache: tuple[int, list[float | None]] = (0, [])
         self._search_texts: list[str] = []
 
     def update_head(self, head: messages.WatchLoadBalancer) -> None:
@@ -120,7 +120,7 @@ class BalancerModel:
         """Replace the row at `index` with a newer state of the same endpoint."""
         if 0 <= index < len(self.rows):
             old_row, self.rows[index] = self.rows[index], row
-            self._health = (0, [])
+            self._health_cache = (0, [])
             if self._search_texts:
                 self._search_texts[index] = row.search_text(self.name)
             if (old_row.counts_as, old_row.flaps) != (row.counts_as, row.flaps):
@@ -129,20 +129,20 @@ class BalancerModel:
                 self._sorted_keys = self._urgency = None
 
     @property
-    def ordered_keys(self) -> list[Key]:
+    def ordered_keys(self) -> list[RowKey]:
         """The keys of all rows, most urgent first."""
         if self._sorted_keys is None:
             rows = self.rows
-            keys = [*self.positions]
+            keys = [*self.row_index_by_key]
             indexes = sorted(range(len(keys)), key=lambda i: (rows[i].urgency, rows[i].priority))
             self._sorted_keys = [keys[i] for i in indexes]
         return self._sorted_keys
 
-    def filter_keys(self, keys: Iterable[Key], terms: Iterable[str]) -> list[Key]:
+    def filter_keys(self, keys: Iterable[RowKey], terms: Iterable[str]) -> list[RowKey]:
         """Return the keys whose row's search text contains all of `terms`."""
         if not self._search_texts:
             self._search_texts = [row.search_text(self.name) for row in self.rows]
-        texts, positions = self._search_texts, self.positions
+        texts, positions = self._search_texts, self.row_index_by_key
         matches = [*keys]
         for term in terms:
             matches = [key for key in matches if term in texts[positions[key]]]
@@ -154,7 +154,7 @@ class BalancerModel:
         if self._urgency is None:
             top_rank = min([row.urgency for row in self.rows], default=9)
             state = self.head["state"]
-            state_rank = _STATES.index(state) if state in _STATES else 0
+            state_rank = _STATES_BY_URGENCY.index(state) if state in _STATES_BY_URGENCY else 0
             share_up = self.up_count / max(len(self.rows), 1)
             self._urgency = (self.head["frozen"] is None, state_rank, top_rank, share_up, self.name)
         return self._urgency
@@ -179,12 +179,12 @@ class BalancerModel:
 
         The last one is `minute`. A minute in which no endpoint's state was known gives None.
         """
-        if self._health[0] != minute or len(self._health[1]) != count:
+        if self._health_cache[0] != minute or len(self._health_cache[1]) != count:
             # Group identical histories: among thousands of endpoints, most have the same one.
             histories = Counter([(row.history_from, row.history) for row in self.rows])
             series = [(_levels(*run, minute, count), weight) for run, weight in histories.items()]
-            self._health = minute, [_up_fraction(series, i) for i in range(count)]
-        return self._health[1]
+            self._health_cache = minute, [_up_fraction(series, i) for i in range(count)]
+        return self._health_cache[1]
 
 
 class ViewModel:
@@ -197,7 +197,7 @@ class ViewModel:
         self.has_data = False
         self.has_history = False
         """Whether the daemon sends health history; older releases do not."""
-        self.at = ""
+        self.timestamp = ""
         self.status: messages.Status
         self.agents: list[messages.Agent] = []
         self.members: list[messages.Member] = []
@@ -217,7 +217,7 @@ class ViewModel:
 
     # ------------------------------------------------------------------------------------ events
 
-    def apply(self, event: dict[str, Any]) -> frozenset[str]:
+    def apply_event(self, event: dict[str, Any]) -> frozenset[str]:
         """Apply one event of the watch stream, and return the names of the parts that changed.
 
         The parts are "status", "agents", "members", "changes", "orders", "events", "rows", and
@@ -228,16 +228,16 @@ class ViewModel:
             self._to_row = _row_decoder(event["row"])
             self.has_history = "history" in event["row"]
             self._drop_unrelated_events(event["events"])
-        self.at = event["at"]
-        for part in ("status", "agents", "members", "changes"):
-            if part in event:
-                setattr(self, part, event[part])
+        self.timestamp = event["at"]
+        for section in ("status", "agents", "members", "changes"):
+            if section in event:
+                setattr(self, section, event[section])
         self.overrides = event.get("orders", self.overrides)
         last_seq = self.events[-1]["seq"] if self.events else 0
         self.events.extend(entry for entry in event.get("events", ()) if entry["seq"] > last_seq)
         if "changes" in event:
             self._index_changes()
-        changed_parts = _PARTS & event.keys()
+        changed_parts = _MODEL_SECTIONS & event.keys()
         if not event.keys().isdisjoint(("lbs", "gone", "rows")):
             self._counts = None
         if "lbs" in event or "gone" in event:
@@ -254,8 +254,8 @@ class ViewModel:
         return changed_parts
 
     def _index_changes(self) -> None:
-        oldest_first = sorted(self.changes, key=itemgetter("created_at"))
-        self.newest_changes = {change["id"]: change for change in oldest_first}
+        sorted_changes = sorted(self.changes, key=itemgetter("created_at"))
+        self.newest_changes = {change["id"]: change for change in sorted_changes}
         self._open_changes = {}
         for change in self.changes:
             if change["state"] in OPEN_STATES:
@@ -273,8 +273,8 @@ class ViewModel:
 
         Without an overlap the daemon has probably restarted, and numbers its events from the start.
         """
-        by_seq = {event["seq"]: event for event in self.events}
-        if not any(by_seq.get(event["seq"]) == event for event in new_events):
+        events_by_seq = {event["seq"]: event for event in self.events}
+        if not any(events_by_seq.get(event["seq"]) == event for event in new_events):
             self.events.clear()
 
     def _update_balancers(self, event: dict[str, Any]) -> bool:
@@ -333,7 +333,7 @@ class ViewModel:
 
     # ------------------------------------------------------------------------------------ looking
 
-    def counts(self) -> Counter[str]:
+    def endpoint_counts(self) -> Counter[str]:
         """Return the sum of `BalancerModel.counts` over all load balancers."""
         if self._counts is None:
             self._counts = Counter()
@@ -357,37 +357,37 @@ class ViewModel:
             return "in DNS"
         return f"{sanitize(row.omission)}, not in DNS" if row.omission else "not in DNS"
 
-    def held_change(self, id_: str) -> messages.Change | None:
-        return next((c for c in self.changes if c["id"] == id_ and c["state"] == "held"), None)
+    def held_change(self, held_id: str) -> messages.Change | None:
+        return next((c for c in self.changes if c["id"] == held_id and c["state"] == "held"), None)
 
     def held_changes_of_alert(self, alert: messages.Attention) -> list[messages.Change]:
         """Return the held changes that an alert asks the operator to approve or drop."""
         ids = alert["about"].get("held", ())
         return [c for c in self.changes if c["state"] == "held" and c["id"] in ids]
 
-    def find(self, key: Key) -> EndpointRow | None:
+    def find_endpoint(self, key: RowKey) -> EndpointRow | None:
         """Return the endpoint with this key, or None if it does not exist."""
         if (balancer := self.lbs.get(key[0])) is None:
             return None
-        index = balancer.positions.get(key)
+        index = balancer.row_index_by_key.get(key)
         return None if index is None else balancer.rows[index]
 
-    def display_name(self, key: Key) -> str:
+    def display_name(self, key: RowKey) -> str:
         """Return an endpoint's name for the operator, or its id if it no longer exists."""
-        if (row := self.find(key)) is None:
+        if (row := self.find_endpoint(key)) is None:
             return key[1]
-        is_shared = self.lbs[key[0]].address_counts[row.address] > 1
-        return endpoint_name(row.address, row.endpoint if is_shared else "", row.site)
+        is_address_shared = self.lbs[key[0]].address_counts[row.address] > 1
+        return endpoint_name(row.address, row.endpoint if is_address_shared else "", row.site)
 
-    def find_by_address(self, address: str) -> Key | None:
+    def find_by_address(self, address: str) -> RowKey | None:
         """Return the key of the most urgent endpoint that has this address, if any."""
-        for balancer in self.balancers():
+        for balancer in self.sorted_balancers():
             for key in balancer.ordered_keys:
-                if balancer.rows[balancer.positions[key]].address == address:
+                if balancer.rows[balancer.row_index_by_key[key]].address == address:
                     return key
         return None
 
-    def balancers(self, by_name: bool = False) -> list[BalancerModel]:
+    def sorted_balancers(self, by_name: bool = False) -> list[BalancerModel]:
         """Return all load balancers, sorted by urgency or by name."""
         # The list is kept between calls, because re-sorting a nearly sorted list is very cheap.
         if by_name:
@@ -398,10 +398,10 @@ class ViewModel:
 
     def now_s(self, offset_s: float = 0.0) -> float:
         """Return the daemon's wall clock `offset_s` seconds after the newest event."""
-        return from_time(self.at) + offset_s if self.at else offset_s
+        return from_time(self.timestamp) + offset_s if self.timestamp else offset_s
 
-    def member(self, id_: object) -> messages.Member | None:
-        return next((m for m in self.members if m["id"] == id_), None)
+    def member(self, member_id: object) -> messages.Member | None:
+        return next((m for m in self.members if m["id"] == member_id), None)
 
     def voters(self) -> list[messages.Member]:
         return voters_of(self.members)
@@ -411,15 +411,15 @@ class ViewModel:
         return failure_tolerance(len(self.voters()), reachable_count, self.status)
 
 
-def _levels(first_minute: int, history: str, minute: int, count: int) -> str:
-    """Return the part of a health history that covers the `count` minutes up to `minute`.
+def _levels(first_minute: int, history: str, end_minute: int, minute_count: int) -> str:
+    """Return the part of a health history that covers the `minute_count` minutes up to `end_minute`.
 
     `history` has one character per minute, starting at `first_minute`. Its last character
     applies to all later minutes too, and earlier minutes are "?".
     """
-    offset = minute - count + 1 - first_minute
+    offset = end_minute - minute_count + 1 - first_minute
     levels = "?" * -offset + history[max(offset, 0) :]
-    return levels.ljust(count, history[-1])[:count]
+    return levels.ljust(minute_count, history[-1])[:minute_count]
 
 
 def _up_fraction(series: list[tuple[str, int]], index: int) -> float | None:
@@ -432,11 +432,11 @@ def _up_fraction(series: list[tuple[str, int]], index: int) -> float | None:
     if not samples:
         return None
     # An endpoint counts as half up in the minute in which it fails, so the failure shows at once.
-    up = sum([weight if level > "5" else weight / 2 for level, weight in samples if level >= "5"])
-    return up / sum([weight for _, weight in samples])
+    n_up = sum([weight if level > "5" else weight / 2 for level, weight in samples if level >= "5"])
+    return n_up / sum([weight for _, weight in samples])
 
 
-def _row_decoder(names: list[str]) -> Callable[[list[Any]], EndpointRow]:
+def _row_decoder(column_names: list[str]) -> Callable[[list[Any]], EndpointRow]:
     """Return a function that converts a list of values with these field names to an `EndpointRow`.
 
     The daemon may send additional fields, in any order. Older daemons omit the newest fields.
@@ -444,11 +444,11 @@ def _row_decoder(names: list[str]) -> Callable[[list[Any]], EndpointRow]:
     field_names = tuple(
         name
         for name in EndpointRow._fields
-        if name in names or name not in EndpointRow._field_defaults
+        if name in column_names or name not in EndpointRow._field_defaults
     )
-    if tuple(names[: len(field_names)]) == field_names:
-        if len(names) == len(EndpointRow._fields):
+    if tuple(column_names[: len(field_names)]) == field_names:
+        if len(column_names) == len(EndpointRow._fields):
             return EndpointRow._make
         return lambda values: EndpointRow(*values[: len(field_names)])
-    get_fields = itemgetter(*(names.index(name) for name in field_names))
+    get_fields = itemgetter(*(column_names.index(name) for name in field_names))
     return lambda values: EndpointRow(*get_fields(values))

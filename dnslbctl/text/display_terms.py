@@ -13,13 +13,13 @@ if TYPE_CHECKING:
 
     from dnslb.api import messages
 
-SEVERITIES = {
+SEVERITY_STYLES = {
     "critical": ("bad", "CRITICAL", "bad"),
     "warning": ("warn", "WARNING", "warn"),
     "info": ("info", "info", "aside"),
 }
 """The symbol, label and tone for each alert severity."""
-STATES = {
+STATE_STYLE = {
     "healthy": ("good", "ok"),
     "degraded": ("warn", "warn"),
     "down": ("bad", "bad"),
@@ -27,7 +27,7 @@ STATES = {
     "unknown": ("unknown", "warn"),
 }
 """The symbol and tone for each state of a load balancer, endpoint or vote."""
-CHANGES = {
+CHANGE_STYLES = {
     "pending": ("info", ""),
     "held": ("held", "held"),
     "applying": ("info", ""),
@@ -69,9 +69,9 @@ def event_label(event: Mapping[str, object]) -> str:
     return _EVENT_LABELS.get(kind, kind)
 
 
-def describe_override(override: messages.EndpointOverride | messages.StandingOrder, at: str) -> str:
+def describe_override(override: messages.EndpointOverride | messages.StandingOrder, ts: str) -> str:
     """Describe an override in one phrase: its kind, who set it, and when it expires."""
-    expiry = "until uncordoned" if "node" in override else format_expiry(override["expires_at"], at)
+    expiry = "until uncordoned" if "node" in override else format_expiry(override["expires_at"], ts)
     return f"{OVERRIDE_LABELS[override['kind']]} by {override['by']}, {expiry}"
 
 
@@ -109,12 +109,12 @@ def shared_addresses(
     return {key for key, count in counts.items() if count > 1}
 
 
-def up_count(state: str, up: int) -> str:
+def up_count(state: str, up_total: int) -> str:
     """Format how many endpoints of a load balancer are up.
 
     If none is up and the state is unknown, return "?", because 0 would suggest an outage.
     """
-    return "?" if state == "unknown" and not up else str(up)
+    return "?" if state == "unknown" and not up_total else str(up_total)
 
 
 def zone_label(name: str, message: messages.Zone | messages.Why) -> str:
@@ -134,12 +134,12 @@ class RenderContext:
         self.minutes = 15
 
     @property
-    def at(self) -> str:
+    def updated_at(self) -> str:
         """The daemon's timestamp of its latest update, or "" before the first."""
         return ""
 
-    def mark(self, name: str) -> str:
-        return self.terminal.mark(name)
+    def symbol(self, name: str) -> str:
+        return self.terminal.symbol(name)
 
-    def since(self, timestamp: str | None) -> str:
+    def age_of(self, timestamp: str | None) -> str:
         return "-" if timestamp is None else short_duration(self.now_s - from_time(timestamp))

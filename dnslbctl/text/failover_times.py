@@ -26,7 +26,7 @@ def failover_times_s(changes: Iterable[messages.Change]) -> list[float]:
 
 def describe_cached_failures(changes: Iterable[messages.Change], now_s: float) -> str:
     """Describe the failed addresses that left DNS less than a TTL ago; "" if there are none."""
-    expires_s: dict[tuple[str, str], float] = {}
+    expiries_s: dict[tuple[str, str], float] = {}
     withdrawn_keys: set[tuple[str, str]] = set()
     applied_changes = (change for change in changes if change["applied_at"])
     for change in sorted(applied_changes, key=lambda change: change["applied_at"] or ""):
@@ -34,14 +34,14 @@ def describe_cached_failures(changes: Iterable[messages.Change], now_s: float) -
         # Keep the latest expiry: a response cached before an earlier change may have had a longer
         # TTL.
         for key in ((name, address) for address in change["before"]):
-            expires_s[key] = max(expires_s.get(key, 0.0), from_time(expiry) if expiry else 0.0)
+            expiries_s[key] = max(expiries_s.get(key, 0.0), from_time(expiry) if expiry else 0.0)
         if change.get("failover_seconds") is not None:
             withdrawn_keys.update((name, address) for address in change["before"])
         withdrawn_keys.difference_update((name, address) for address in change["after"])
-    entries = sorted((expires_s[key], key) for key in withdrawn_keys if expires_s[key] > now_s)
+    entries = sorted((expiries_s[key], key) for key in withdrawn_keys if expiries_s[key] > now_s)
     if not entries:
         return ""
-    last_s, (name, address) = entries[-1]
-    wait_text = time_left(last_s - now_s)
+    last_expiry_s, (name, address) = entries[-1]
+    wait_text = time_left(last_expiry_s - now_s)
     subject = f"{len(entries):,} withdrawn addresses" if len(entries) > 1 else record_value(address)
     return f"resolvers may still return {subject} for up to {wait_text} (TTL of {sanitize(name)})"

@@ -42,7 +42,7 @@ class Terminal:
     ) -> None:
         # The width in columns, or None if lines should not be wrapped.
         self.width = width
-        self.colour = colour
+        self.has_colour = colour
         self.unicode = unicode
         # Whether the background is light.
         self.light_theme = light
@@ -60,20 +60,20 @@ class Terminal:
         return cls(
             width=columns,
             colour=columns is not None and not is_dumb and not environ.get("NO_COLOR"),
-            unicode=is_utf8 and environ.get("DNSLB_ASCII") != "1" and not _is_ascii(environ),
-            light=_is_light(environ),
+            unicode=is_utf8 and environ.get("DNSLB_ASCII") != "1" and not _is_ascii_locale(environ),
+            light=_is_light_theme(environ),
         )
 
     def paint(self, text: str, tone: str) -> str:
-        code = _ANSI_CODES.get(tone) if self.colour and text else None
+        code = _ANSI_CODES.get(tone) if self.has_colour and text else None
         return f"\x1b[{code}m{text}\x1b[0m" if code else text
 
-    def mark(self, name: str) -> str:
+    def symbol(self, name: str) -> str:
         symbol, ascii_symbol = _SYMBOLS[name]
         return symbol if self.unicode else ascii_symbol
 
 
-def _is_ascii(environ: Mapping[str, str]) -> bool:
+def _is_ascii_locale(environ: Mapping[str, str]) -> bool:
     """Return whether the user selected the C or POSIX locale.
 
     The output encoding does not show this: Python then still writes UTF-8, and sets LC_CTYPE to
@@ -84,7 +84,7 @@ def _is_ascii(environ: Mapping[str, str]) -> bool:
     return (environ.get("LC_ALL") or explicit_ctype or environ.get("LANG")) in ("C", "POSIX")
 
 
-def _is_light(environ: Mapping[str, str]) -> bool:
+def _is_light_theme(environ: Mapping[str, str]) -> bool:
     """Return whether the background is light, according to DNSLB_THEME or COLORFGBG.
 
     Some terminals put the background's colour number in COLORFGBG; 7 and 15 are light.
@@ -106,8 +106,8 @@ def sanitize(value: object) -> str:
 
 
 def _escape(character: str) -> str:
-    code = ord(character)
-    return f"\\x{code:02x}" if code < 256 else f"\\u{code:04x}"
+    code_point = ord(character)
+    return f"\\x{code_point:02x}" if code_point < 256 else f"\\u{code_point:04x}"
 
 
 def duration_text(seconds: float | None) -> str:
@@ -149,7 +149,7 @@ def format_ms(seconds: float | None) -> str:
     return f"{ms:.1f} ms" if ms < 9.95 else f"{ms:.0f} ms"
 
 
-def since(timestamp: str | None, now: str) -> str:
+def age_of(timestamp: str | None, now: str) -> str:
     """Format the time elapsed between two RFC 3339 timestamps; "-" if `timestamp` is None."""
     return "-" if timestamp is None else duration_text(from_time(now) - from_time(timestamp))
 
@@ -173,12 +173,12 @@ def clock(timestamp: str | None, now: str = "") -> str:
     return f"{time}Z" if day == now[:10] else f"{day} {time}Z"
 
 
-def count(number: int, noun: str, nouns: str = "") -> str:
+def count(number: int, noun: str, plural_noun: str = "") -> str:
     """Format a number with thousands separators and its noun, such as `1,200 endpoints`."""
-    return plural(number, noun, nouns, grouped=True)
+    return plural(number, noun, plural_noun, grouped=True)
 
 
-def addresses(values: Sequence[str] | None, shown_max: int | None = None) -> str:
+def address_list(values: Sequence[str] | None, shown_max: int | None = None) -> str:
     """Format a list of addresses, showing at most `shown_max`; None means unknown."""
     if values is None:
         return "unknown"
@@ -246,7 +246,7 @@ def table(
     A cell is a string or a `Span`. `right` lists the right-aligned columns. An all-empty header is
     omitted, and so is `optional_column` if all its cells are empty.
     """
-    cell_rows = [list(map(_cell, row)) for row in rows]
+    cell_rows = [list(map(_to_span, row)) for row in rows]
     titles = [(title, "bold") for title in header]
     if optional_column is not None and not any(row[optional_column][0] for row in cell_rows):
         for row in (titles, *cell_rows):
@@ -264,8 +264,8 @@ def table(
             titles[-1] = ("", "")
     lines: list[str] = []
     for row in all_rows:
-        start = " " * indent + _align_cells(row, widths, right, terminal)
-        lines += _row_lines(start, row[fixed_count], terminal, used=used, left=left, indent=indent)
+        prefix = " " * indent + _align_cells(row, widths, right, terminal)
+        lines += _row_lines(prefix, row[fixed_count], terminal, col=used, room=left, indent=indent)
     return lines
 
 
@@ -280,20 +280,20 @@ def _align_cells(row: Line, widths: Sequence[int], right: Sequence[int], termina
 
 
 def _row_lines(
-    start: str, last_cell: Span, terminal: Terminal, *, used: int, left: int, indent: int
+    prefix: str, last_cell: Span, terminal: Terminal, *, col: int, room: int, indent: int
 ) -> Iterator[str]:
-    """Yield a table row: ``start``, which is ``used`` columns wide, and the wrapped last cell."""
+    """Yield a table row: ``prefix``, which is ``col`` columns wide, and the wrapped last cell."""
     text, tone = last_cell
-    if left >= _FLEXIBLE_WIDTH_MIN or display_width(text) <= left:
-        text_lines = wrap(text, left) if terminal.width else [text]
-        margin = " " * used
+    if room >= _FLEXIBLE_WIDTH_MIN or display_width(text) <= room:
+        text_lines = wrap(text, room) if terminal.width else [text]
+        margin = " " * col
     else:  # The last column does not fit beside the others, so print it below them.
         text_lines = ["", *wrap(text, max((terminal.width or 80) - indent - 4, 20))]
         margin = " " * (indent + 4)
-    yield (start + terminal.paint(text_lines[0], tone)).rstrip()
+    yield (prefix + terminal.paint(text_lines[0], tone)).rstrip()
     yield from (margin + terminal.paint(line, tone) for line in text_lines[1:] if line)
 
 
-def _cell(cell: Cell) -> Span:
+def _to_span(cell: Cell) -> Span:
     text, tone = (cell, "") if isinstance(cell, str) else cell
     return sanitize(text), tone

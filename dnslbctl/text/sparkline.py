@@ -14,23 +14,23 @@ _BAR_THRESHOLDS_S = (0.5, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0)
 """The durations at which each higher bar starts; a fixed scale keeps sparklines comparable."""
 
 
-def health_sparkline(values: Iterable[float | None], unicode: bool) -> str:
+def health_sparkline(values: Iterable[float | None], use_unicode: bool) -> str:
     """Draw a health sparkline, in which a higher bar means that more was down.
 
     Each value is the fraction that was up, or None if unknown. Only 1 gets the lowest bar, and only
     0 the highest. In ASCII, `D` means all down, `d` some down, `_` none down and `?` unknown.
     """
-    return "".join([_share_glyph(value, unicode) for value in values])
+    return "".join([_share_glyph(value, use_unicode) for value in values])
 
 
-def _share_glyph(value: float | None, unicode: bool) -> str:
+def _share_glyph(value: float | None, use_unicode: bool) -> str:
     if value is None:
-        return "·" if unicode else "?"
+        return "·" if use_unicode else "?"
     if value >= 1:
-        return "▁" if unicode else "_"
+        return "▁" if use_unicode else "_"
     if value <= 0:
-        return "█" if unicode else "D"
-    return _BARS[6 - int(value * 6)] if unicode else "d"
+        return "█" if use_unicode else "D"
+    return _BARS[6 - int(value * 6)] if use_unicode else "d"
 
 
 def has_no_failures(values: Iterable[float | None]) -> bool:
@@ -46,12 +46,12 @@ def parse_history(levels: str) -> list[float | None]:
     return [_SHARE_BY_LEVEL.get(level) for level in levels]
 
 
-def duration_sparkline(seconds: Iterable[float], unicode: bool) -> str:
+def duration_sparkline(durations_s: Iterable[float], use_unicode: bool) -> str:
     """Draw a sparkline of durations, from below 0.5 s (lowest bar) to 60 s or more (highest).
 
     In ASCII the bars are the digits 1 to 8.
     """
-    bars = _BARS if unicode else "12345678"
+    bars = _BARS if use_unicode else "12345678"
     return "".join(
-        [bars[sum([value >= limit for limit in _BAR_THRESHOLDS_S])] for value in seconds]
+        [bars[sum([value >= limit for limit in _BAR_THRESHOLDS_S])] for value in durations_s]
     )

@@ -62,7 +62,7 @@ SAVE_HELP = "back up the cluster's replicated state to a file"
 RAFTADMIN_PREFIX = "raftadmin <host:port>"
 MULTI_PREFIX = "multi:///"
 DNSLBCTL_PREFIX = "dnslbctl raft"
-NEEDS_CONFIRMATION = ("apply_log", "demote_voter", "remove_server", "shutdown")
+DESTRUCTIVE_COMMANDS = ("apply_log", "demote_voter", "remove_server", "shutdown")
 """Destructive commands, which dnslbctl runs only after confirmation or with --yes."""
 OFFLINE_HINT = (
     "recover works offline: stop the member, then run on its host: dnslb raft recover --config FILE"
@@ -101,7 +101,7 @@ def help_for(command: str) -> list[str]:
         lines += [
             "With PREVIOUS_INDEX, the change fails unless get-configuration shows that index."
         ]
-    if command in NEEDS_CONFIRMATION:
+    if command in DESTRUCTIVE_COMMANDS:
         lines += ["It prompts for confirmation; in a script, pass --yes before the command."]
     arguments = [_EXAMPLE_ARGUMENTS[name] for name in COMMANDS[command] if name != "previous_index"]
     return [*lines, *_example(" ".join([command.replace("_", "-"), *arguments]))]
@@ -138,13 +138,13 @@ def parse_raft_command(argv: list[str], program: str) -> tuple[str, list[str]]:
     command, arguments = canonical_name(argv[0]), argv[1:]
     if command == "recover":
         raise RaftUsageError(OFFLINE_HINT)
-    if (names := COMMANDS.get(command)) is None:
+    if (argument_names := COMMANDS.get(command)) is None:
         commands = ", ".join(sorted(COMMANDS))
         raise RaftUsageError(f"Unknown command {command!r}\nCommands: {commands}")
-    if program == DNSLBCTL_PREFIX and names[len(arguments) :] == ("previous_index",):
+    if program == DNSLBCTL_PREFIX and argument_names[len(arguments) :] == ("previous_index",):
         arguments.append("0")
-    if len(arguments) != len(names):
-        usage = "".join(f" <{name}>" for name in names)
+    if len(arguments) != len(argument_names):
+        usage = "".join(f" <{name}>" for name in argument_names)
         if program == DNSLBCTL_PREFIX:
             usage = usage.replace("<previous_index>", "[previous_index]")
         raise RaftUsageError(f"Usage: {program} {command}{usage}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.advice.response_origin import PassingCheck, summarize_origins
-from dnslb.model.balancers.auto_checks import AutoCheck, endpoints_of, template_endpoint
+from dnslb.model.balancers.auto_checks import AutoCheck, expand_check, template_endpoint
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.response_origin import OriginNote
 from dnslb.sources.prober.checks.web.http import request_target
@@ -27,7 +27,7 @@ def test_advice_never_names_a_setting_that_is_already_there(
     server = template_endpoint("www.example.org", "192.0.2.1", path)
     checks = [
         PassingCheck(endpoint.address, endpoint.monitor, note)
-        for endpoint in endpoints_of(server, AutoCheck("http", 80), options_path)
+        for endpoint in expand_check(server, AutoCheck("http", 80), options_path)
         if endpoint.monitor.protocol == "http"
     ]
     ((_, text),) = summarize_origins(checks)

@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from dnslb.agent.upstream import Upstream, UpstreamError
-from dnslb.net.listeners import bound_port, open_tcp
+from dnslb.net.listeners import bound_port, open_tcp_listeners
 from dnslb.net.tls import TlsFiles, TlsListener, client_context, server_context
 from tests.doubles.pki import Authority
 from tests.patience import WAIT_TIMEOUT_S
@@ -51,7 +51,7 @@ async def serve(
     context = server_context(files)
     if tls is not None:
         context.maximum_version = tls
-    (listener,) = await open_tcp(0)
+    (listener,) = await open_tcp_listeners(0)
     connection_indexes = iter(range(1000))
 
     async def serve_connection(stream: trio.SSLStream[trio.SocketStream]) -> None:
@@ -71,7 +71,7 @@ async def serve(
 async def expect_failure(upstream: Upstream) -> tuple[str, bool]:
     """Return the error message without the URL, and whether the upstream was reached."""
     with pytest.raises(UpstreamError) as exc_info:
-        await upstream.fetch()
+        await upstream.fetch_monitors()
     sentence = str(exc_info.value)
     assert sentence.isprintable()
     assert sentence.startswith(f"{upstream.url}: ")

@@ -50,13 +50,13 @@ class ScriptedUpstream(Upstream):
         wire = WireMonitors(MonitorList(monitors, tuple(range(len(monitors)))))
         self.body = wire.rich_body if self.rich else wire.legacy_body
 
-    async def fetch(self) -> MonitorListResponse:
+    async def fetch_monitors(self) -> MonitorListResponse:
         await trio.lowlevel.checkpoint()
         self.fetch_times.append(trio.current_time())
         self._maybe_fail(self.failure_message)
         return MonitorListResponse(self.body, self.rich)
 
-    async def post(self, body: bytes, *, rich: bool) -> None:
+    async def post_statuses(self, body: bytes, *, rich: bool) -> None:
         await trio.sleep(self.post_delay_s)
         self._maybe_fail(self.failure_message or self.post_failure_message)
         self.posts.append((trio.current_time(), json.loads(body)))

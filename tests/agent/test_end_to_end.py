@@ -24,7 +24,7 @@ from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
 from dnslb.net.clock import Clock
-from dnslb.net.listeners import bound_port, open_tcp
+from dnslb.net.listeners import bound_port, open_tcp_listeners
 from dnslb.net.tls import client_context
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.prober import Prober
@@ -44,7 +44,7 @@ class Endpoint:
 
     @classmethod
     async def open(cls, port: int = 0) -> Endpoint:
-        (listener,) = await open_tcp(port)
+        (listener,) = await open_tcp_listeners(port)
         return cls(listener)
 
     def monitor(self, **options: object) -> Monitor:
@@ -67,8 +67,8 @@ class AgentPipeline:
         return HealthdReceiver(
             host=host,
             port=port,
-            files=self.server_files,
-            agents=lambda: {"fra-1"},
+            tls_files=self.server_files,
+            get_agents=lambda: {"fra-1"},
             clock=self.clock,
             alerts=self.alerts,
         )
@@ -383,8 +383,8 @@ async def test_a_receiver_that_starts_late_is_found(
             receiver = HealthdReceiver(
                 host="127.0.0.1",
                 port=port_holder.port,
-                files=pipeline.server_files,
-                agents=lambda: {"fra-1"},
+                tls_files=pipeline.server_files,
+                get_agents=lambda: {"fra-1"},
                 clock=pipeline.clock,
                 alerts=pipeline.alerts,
             )

@@ -57,13 +57,13 @@ async def test_rejected_posts_are_retried_with_backoff(
     upstream = ScriptedUpstream("a", MONITOR_1)
     upstream.post_failure_message = "answers 400"
     attempt_times: list[float] = []
-    post = upstream.post
+    post = upstream.post_statuses
 
     async def recording_post(body: bytes, *, rich: bool) -> None:
         attempt_times.append(trio.current_time())
         await post(body, rich=rich)
 
-    upstream.post = recording_post  # type: ignore[method-assign]
+    upstream.post_statuses = recording_post  # type: ignore[method-assign]
     agent_run = await start(upstream)
     await agent_run.source.report_votes("U")
     await trio.sleep(100)

@@ -20,7 +20,7 @@ def parse(*arguments: str) -> Options:
 def parse_argv(*arguments: str) -> Options:
     findings = ProblemCollector()
     options = read_options(arguments, "host-1", findings)
-    findings.raise_if_fatal()
+    findings.raise_if_errors()
     return options
 
 

@@ -13,7 +13,7 @@ from trio.testing import MockClock
 from dnslb.agent.upstream import RESPONSE_BYTES_MAX, MonitorListResponse, Upstream, UpstreamError
 from dnslb.net.http.messages import Response, ServerRequest
 from dnslb.net.http.server import HttpServer
-from dnslb.net.listeners import bound_port, open_tcp
+from dnslb.net.listeners import bound_port, open_tcp_listeners
 from dnslb.net.tls import ReloadingContext, TlsListener, client_context, server_context
 from dnslb.sources.receiver.codec import MONITORS_MEDIA_TYPE
 from tests.agent.loopback import DISCONNECTED_MESSAGE, UpstreamFactory, expect_failure, serve
@@ -39,9 +39,11 @@ async def test_list_and_post_with_a_go_healthd(
     authorities: UpstreamFactory, healthd: GoHealthd
 ) -> None:
     upstream = authorities.upstream(healthd.url)
-    assert await upstream.fetch() == MonitorListResponse(b'["tcp://10.0.0.1:80"]', is_rich=False)
+    assert await upstream.fetch_monitors() == MonitorListResponse(
+        b'["tcp://10.0.0.1:80"]', is_rich=False
+    )
     body = b'[{"IP":"10.0.0.1","Port":80,"Healthy":true,"Message":"success","DidChange":false}]'
-    await upstream.post(body, rich=False)
+    await upstream.post_statuses(body, rich=False)
     assert healthd.posts_by_agent == {"fra-1": [json.loads(body)]}
     assert healthd.refusals == []
     await authorities.aclose()
@@ -59,12 +61,12 @@ async def test_requests_carry_agent_name_and_format(
     errors: list[Exception] = []
     server = HttpServer(handle, on_error=errors.append)
     context = server_context(authorities.server_files)
-    (listener,) = await open_tcp(0)
+    (listener,) = await open_tcp_listeners(0)
     nursery.start_soon(server.serve, [TlsListener(listener, lambda: context)])
     upstream = authorities.upstream(f"https://127.0.0.1:{bound_port(listener)}/a/b")
-    assert await upstream.fetch() == MonitorListResponse(b"[]", is_rich=True)
-    await upstream.post(b"[]", rich=True)
-    await upstream.post(b"[]", rich=False)
+    assert await upstream.fetch_monitors() == MonitorListResponse(b"[]", is_rich=True)
+    await upstream.post_statuses(b"[]", rich=True)
+    await upstream.post_statuses(b"[]", rich=False)
     assert [request.headers["x-agent-name"] for request in requests] == ["fra-1"] * 3
     assert [request.path for request in requests] == ["/a/b"] * 3
     assert requests[0].headers["accept"].startswith(MONITORS_MEDIA_TYPE)
@@ -90,7 +92,7 @@ async def test_pinned_address_does_not_affect_sni_or_host_header(
     server = HttpServer(handle, on_error=lambda error: None)
     context = server_context(authorities.authority.issue("lb.example.org", name="service"))
     context.sni_callback = lambda _socket, name, _context: names.append(name)
-    (listener,) = await open_tcp(0, "127.0.0.2")
+    (listener,) = await open_tcp_listeners(0, "127.0.0.2")
     nursery.start_soon(server.serve, [TlsListener(listener, lambda: context)])
     port = bound_port(listener)
     agent_context = client_context(authorities.agent_files)
@@ -99,12 +101,12 @@ async def test_pinned_address_does_not_affect_sni_or_host_header(
         return Upstream(url, "fra-1", lambda: agent_context, address="127.0.0.2")
 
     matching_upstream = upstream(f"https://lb.example.org:{port}/")
-    await matching_upstream.fetch()
+    await matching_upstream.fetch_monitors()
     assert (hosts, names) == ([f"lb.example.org:{port}"], ["lb.example.org"])
     assert matching_upstream.name == f"https://lb.example.org:{port}/ at 127.0.0.2"
     mismatched_upstream = upstream(f"https://other.example.org:{port}/")
     with pytest.raises(UpstreamError) as exc_info:
-        await mismatched_upstream.fetch()
+        await mismatched_upstream.fetch_monitors()
     expected_error = "the server's certificate is not valid for other.example.org"
     assert str(exc_info.value) == f"{mismatched_upstream.name}: {expected_error}"
     await matching_upstream.aclose()
@@ -116,7 +118,7 @@ async def test_a_proxy_in_the_environment_is_not_used(
 ) -> None:
     monkeypatch.setenv("HTTPS_PROXY", "http://127.0.0.1:1")
     monkeypatch.setenv("ALL_PROXY", "http://127.0.0.1:1")
-    await authorities.upstream(healthd.url).fetch()
+    await authorities.upstream(healthd.url).fetch_monitors()
     assert healthd.fetch_count == 1
     await authorities.aclose()
 
@@ -138,10 +140,10 @@ async def test_renewed_client_certificate_is_used_for_later_requests(
         authorities.agent_files, client_context, on_problem=lambda error: None
     )
     upstream = Upstream(url, "fra-1", reloading_context.context)
-    await upstream.fetch()
-    await upstream.fetch()
+    await upstream.fetch_monitors()
+    await upstream.fetch_monitors()
     authorities.authority.issue(common_name="fra-1")
-    await upstream.fetch()
+    await upstream.fetch_monitors()
     assert len(serials) == len(set(serials)) == 2
     await upstream.aclose()
 
@@ -163,7 +165,7 @@ async def test_connection_closed_while_idle_is_not_a_failure(
     url = await serve(nursery, authorities.server_files, handler)
     upstream = authorities.upstream(url)
     for _ in range(5):
-        assert (await upstream.fetch()).body == b"[]"
+        assert (await upstream.fetch_monitors()).body == b"[]"
     await authorities.aclose()
 
 
@@ -273,7 +275,7 @@ async def test_slow_upstream_times_out_and_timeout_increases(
 
 
 async def test_closed_port_is_reported_as_connection_refused(authorities: UpstreamFactory) -> None:
-    (listener,) = await open_tcp(0)
+    (listener,) = await open_tcp_listeners(0)
     url = f"https://127.0.0.1:{bound_port(listener)}/"
     await listener.aclose()
     assert await expect_failure(authorities.upstream(url)) == ("connection refused", False)
@@ -299,7 +301,7 @@ async def test_plain_http_server_is_reported_as_not_speaking_tls(
         await stream.receive_some(10_000)
         await stream.send_all(b"HTTP/1.1 400 Bad Request\r\n\r\n")
 
-    (listener,) = await open_tcp(0)
+    (listener,) = await open_tcp_listeners(0)
     nursery.start_soon(trio.serve_listeners, handler, [listener])
     upstream = authorities.upstream(f"https://127.0.0.1:{bound_port(listener)}/")
     assert await expect_failure(upstream) == ("the peer does not speak TLS", False)

@@ -35,7 +35,7 @@ from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.dns.records import Change, Plan, RRset
 from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.clock import Clock
-from dnslb.net.dns.wire import query
+from dnslb.net.dns.wire import encode_query
 from dnslb.ports import DeliverReport, Observable
 from dnslb.providers.bind.provider import BATCH_SIZE_MAX, Rfc2136Provider
 from dnslb.providers.bind.update_messages import DynamicUpdate, address_rdata
@@ -167,7 +167,7 @@ async def udp_querier(server: Named) -> AsyncIterator[Callable[[], Awaitable[byt
         await socket.connect(server.address)
 
         async def send_query() -> bytes:
-            await socket.send(query(WWW, "A", 7))
+            await socket.send(encode_query(WWW, "A", 7))
             return await socket.recv(512)
 
         yield send_query

@@ -40,7 +40,7 @@ from dnslb.control.server import ControlServer
 from dnslb.model.views.status import Status
 from dnslb.model.votes.recent_votes import RecentVotes
 from dnslb.net.clock import Clock
-from dnslb.net.listeners import open_unix
+from dnslb.net.listeners import open_unix_listener
 from tests.doubles.operations import (
     AGENTS,
     INSTANCE_INFO,
@@ -127,7 +127,7 @@ def serve(path: str, names: int) -> None:
             ControlHandlers(operations, operations, INSTANCE_INFO, Clock()),
             on_error=lambda error: None,
         )
-        listener = await open_unix(Path(path))
+        listener = await open_unix_listener(Path(path))
         async with trio.open_nursery() as nursery:
             await nursery.start(lambda **k: server.serve([listener], **k))
             for tick in range(10**9 if names else 0):

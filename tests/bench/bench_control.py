@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 
-from dnslb.control.metrics.families import BuildInfo, Counters, families
+from dnslb.control.metrics.families import BuildInfo, Counters, collect_metrics
 from dnslb.control.serializers import (
     VoteLookup,
     endpoint_chunks,
@@ -100,7 +100,7 @@ def measure_shape(controller: ControllerSim) -> None:
     old_state = watch_state(controller)
 
     def metrics() -> Iterator[str]:
-        for family in families(
+        for family in collect_metrics(
             controller.status, SINGLETON_CLUSTER, Counters(), build, controller.now
         ):
             yield family.text()
@@ -109,7 +109,7 @@ def measure_shape(controller: ControllerSim) -> None:
     print_timings(
         "endpoints", lambda: chunk_times_ms(endpoint_chunks(controller.status, controller.now))
     )
-    print_timings("status", lambda: time_once(lambda: to_json(watch_state(controller).message)))
+    print_timings("status", lambda: time_once(lambda: to_json(watch_state(controller).status_msg)))
     print_timings("watch: snapshot", lambda: chunk_times_ms(snapshot_chunks(1, old_state)))
     print_timings("metrics", lambda: chunk_times_ms(metrics()))
     endpoint_index = EndpointIndex()

@@ -22,7 +22,7 @@ import trio
 from dnslb.control.handlers import ControlHandlers
 from dnslb.control.server import ControlServer
 from dnslb.net.clock import FakeClock
-from dnslb.net.listeners import open_unix
+from dnslb.net.listeners import open_unix_listener
 from tests.doubles.operations import (
     INSTANCE_INFO,
     SINGLETON_CLUSTER,
@@ -65,7 +65,7 @@ def serve(path: str, ready_event: threading.Event) -> None:
             ControlHandlers(operations, operations, INSTANCE_INFO, FakeClock()),
             on_error=lambda error: None,
         )
-        listener = await open_unix(path)
+        listener = await open_unix_listener(path)
         async with trio.open_nursery() as nursery:
             await nursery.start(lambda **k: server.serve([listener], **k))
             ready_event.set()

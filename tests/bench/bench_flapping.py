@@ -25,7 +25,7 @@ from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.current_time import Now
 from dnslb.model.votes.health import VOTE_STATES
-from dnslb.sources.prober.result import SUCCESS, CheckResult
+from dnslb.sources.prober.result import PASS_RESULT, CheckResult
 from dnslb.sources.prober.scheduling.schedule import Schedule
 
 HOUR_S = 3600.0
@@ -99,14 +99,18 @@ def changes(pattern: FlapPattern, policy: Policy | None = None) -> int:
         _, due_checks = schedule.process_due(now_s)
         for last_check in due_checks:
             last_check.sent_at = now_s
-            schedule.record_result(last_check, SUCCESS if is_server_up else REFUSED_RESULT, now_s)
+            schedule.record_result(
+                last_check, PASS_RESULT if is_server_up else REFUSED_RESULT, now_s
+            )
         now = Now(now_s, now_s, now_s)
         damper.set_state(VOTE_STATES[schedule.report.votes[0]], now)
         due_s = damper.settle(policy, is_published, now)
         if damper.damped_state != "unknown" and is_published != (damper.damped_state == "healthy"):
             is_published = not is_published
             count += 1
-        now_s = max(now_s + 0.001, min(schedule.next_at(), transition_at, due_s or transition_at))
+        now_s = max(
+            now_s + 0.001, min(schedule.next_due_at(), transition_at, due_s or transition_at)
+        )
     return count
 
 

@@ -48,7 +48,7 @@ class JournalBenchmark:
         start_cpu_s = time.process_time()
         actions = self.sim.controller.step(event, now)
         decided_cpu_s = time.process_time()
-        lines = [to_bytes(line) for line in self.encoder.lines(event, now, actions)]
+        lines = [to_bytes(line) for line in self.encoder.encode(event, now, actions)]
         if hasattr(self, "written_lines"):
             self.deciding_s += decided_cpu_s - start_cpu_s
             self.recording_s += time.process_time() - decided_cpu_s
@@ -59,7 +59,7 @@ class JournalBenchmark:
         for second in range(SECONDS):
             votes = votes_at(second)
             for agent in AGENTS:
-                self.sim.now = self.sim.now.later(1 / len(AGENTS))
+                self.sim.now = self.sim.now.advanced_by(1 / len(AGENTS))
                 self.step(ReportArrived(self.report(agent, votes)))
 
 

@@ -254,7 +254,7 @@ class RecordingSim(ControllerSim):
             else:
                 event = queue.popleft() if queue else DeadlineReached()
             actions = self.controller.step(event, self.now)
-            self.bytes_left -= self.write_lines(self.encoder.lines(event, self.now, actions))
+            self.bytes_left -= self.write_lines(self.encoder.encode(event, self.now, actions))
             for action in actions:
                 if isinstance(action, FindZones):
                     queue += [
@@ -288,9 +288,9 @@ def record_a_day(directory: Path) -> None:
         sim.feed(ReportArrived(Report("a1", monitors, bytes(votes), now.mono, now.wall, reasons)))
         ends_mono = now.mono + 10
         while (due_mono := sim.controller.deadline() or math.inf) < ends_mono:
-            sim.now = sim.now.later(due_mono - sim.now.mono + 1e-6)
+            sim.now = sim.now.advanced_by(due_mono - sim.now.mono + 1e-6)
             sim.feed(DeadlineReached())
-        sim.now = sim.now.later(ends_mono - sim.now.mono)
+        sim.now = sim.now.advanced_by(ends_mono - sim.now.mono)
     assert len(sim.applied_plans) == 2 * 24 * 6
     sim.files.flush()
 

@@ -248,7 +248,7 @@ async def measure_prober(monitors: MonitorList, seconds: float) -> tuple[Cost, s
         checks.start_times, checks.gaps = {}, gaps
         return checks
 
-    prober = Prober("bench", open_checks=make_runner)
+    prober = Prober("bench", open_backend=make_runner)
     watched_monitors = Watchable(monitors)
     has_checked_all = trio.Event()
 

@@ -30,7 +30,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from dnslb.api.codec import from_time
-from dnslb.net.dns.wire import query
+from dnslb.net.dns.wire import encode_query
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
@@ -61,7 +61,7 @@ class Resolver:
 
     def addresses(self, site: Site) -> set[str]:
         try:
-            self._socket.send(query(site.name, "A", 7))
+            self._socket.send(encode_query(site.name, "A", 7))
             response = dns.message.from_wire(self._socket.recv(4096))
         except ConnectionRefusedError:  # BIND does not listen yet.
             return set()

@@ -19,7 +19,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from dnslb.net.dns.wire import query
+from dnslb.net.dns.wire import encode_query
 from tests.system.harness import CLI, Endpoint
 from tests.system.servers.named import HOST, KEY, Named, NamedZone, key_statement
 
@@ -92,7 +92,7 @@ class Bind:
         )
 
     def has_shared(self, i: int) -> bool:
-        self.query_socket.send(query(f"www.{self.names[i]}", "A", 7))
+        self.query_socket.send(encode_query(f"www.{self.names[i]}", "A", 7))
         return socket.inet_aton(SHARED_IP) in self.query_socket.recv(512)
 
     def bare(self, concurrency: int = 1) -> float:

@@ -17,7 +17,7 @@ import trio
 
 from dnslb.model.dns.records import ExpectedRRset, RRset, RRsetKey, VerificationReport
 from dnslb.net.clock import Clock, StallDetector
-from dnslb.net.dns.wire import query
+from dnslb.net.dns.wire import encode_query
 from dnslb.verify.dns_query import DnsQueryClient
 from dnslb.verify.propagation import PropagationWatcher
 from dnslb.verify.servers import ServerFinder
@@ -38,7 +38,7 @@ def baseline_times(server: Named, repeats: int) -> list[float]:
     """Time one query and response on a raw socket."""
     durations_s = []
     for _ in range(repeats):
-        wire = query(f"n0.{ZONE}", "A", 7)
+        wire = encode_query(f"n0.{ZONE}", "A", 7)
         started_at = time.perf_counter()
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp:
             udp.connect(server.address)

@@ -112,7 +112,7 @@ class ZonesBenchmark:
         queue: deque[Event] = deque([event])
         while queue or (sim.controller.deadline() or math.inf) <= sim.now.mono + 0.2:
             if not queue:
-                sim.now = sim.now.later(max(0.0, sim.controller.deadline() - sim.now.mono))
+                sim.now = sim.now.advanced_by(max(0.0, sim.controller.deadline() - sim.now.mono))
             event = queue.popleft() if queue else DeadlineReached()
             if isinstance(event, ZoneResult):
                 results = [event]
@@ -121,7 +121,7 @@ class ZonesBenchmark:
                 event = ZoneResultBatch(tuple(results))
             actions, turns_s = self.step(event)
             timings.append(turns_s)
-            sim.now = sim.now.later(sum(turns_s))
+            sim.now = sim.now.advanced_by(sum(turns_s))
             for action in actions:
                 if not isinstance(action, PublishStatus):
                     queue.extend(sim._execute(action))

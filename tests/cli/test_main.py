@@ -110,7 +110,9 @@ def test_keyboard_interrupt_prints_no_traceback(
         async with trio.open_nursery():
             raise KeyboardInterrupt
 
-    monkeypatch.setattr(main, "_load", lambda *target: lambda argv: run_async(raise_interrupt))
+    monkeypatch.setattr(
+        main, "_import_command", lambda *target: lambda argv: run_async(raise_interrupt)
+    )
     assert run(["demo"]) == 1
     assert capsys.readouterr().err == "dnslb: interrupted\n"
 
@@ -130,7 +132,7 @@ def test_command_error_prints_one_line_and_exits_with_1(
     def failing_command(argv: object) -> int:
         raise LocalError("the disk is full")
 
-    monkeypatch.setattr(main, "_load", lambda *target: failing_command)
+    monkeypatch.setattr(main, "_import_command", lambda *target: failing_command)
     assert run(["demo"]) == 1
     assert capsys.readouterr().err == "dnslb: the disk is full\n"
 

@@ -55,7 +55,7 @@ FORMATS: Mapping[str, Mapping[str, Any]] = {
         "configuration": log.ConfigurationChange,
         "state-machine": state_machine._Snapshot,
         "command": state_machine._Command,
-        **{f"change.{name}": kind for name, kind in state_machine._KINDS.items()},
+        **{f"change.{name}": kind for name, kind in state_machine._TYPES.items()},
     },
     "members": {
         "greeting": handshake.Greeting,

@@ -37,7 +37,7 @@ def test_state_file_and_raft_commands_have_an_endpoint_id(subject: str, stored_i
     assert json.loads(data)["content"]["overrides"][0]["endpoint"] == stored_id
     assert state_codec.from_bytes(data, "it") == saved_state
 
-    data = to_bytes(changes, proposer="a", wall=1.0)
+    data = to_bytes(changes, proposer="a", now_wall=1.0)
     _, _, [(_, set_payload), (_, clear_payload)] = msgspec.msgpack.decode(data)
     assert (set_payload["overrides"][0]["endpoint"], clear_payload["keys"]) == (
         stored_id,

@@ -60,7 +60,9 @@ def test_format_1_part_of_a_split_state_has_no_holders() -> None:
 
 
 def test_raft_command_keeps_the_spelling_of_older_releases() -> None:
-    _, _, [(kind, payload)] = msgspec.msgpack.decode(to_bytes((RECORD,), proposer="a", wall=1.0))
+    _, _, [(kind, payload)] = msgspec.msgpack.decode(
+        to_bytes((RECORD,), proposer="a", now_wall=1.0)
+    )
     assert (kind, [*payload]) == ("decisions", ["owned", "guard", "places"])
     assert [*payload["guard"]] == ["window", "held", "flaps", "episodes", "lost", "kept_out"]
     assert (payload["guard"]["flaps"], payload["places"]) == (
@@ -79,7 +81,7 @@ def test_raft_steps_carry_a_new_failure_count_and_a_removed_holder() -> None:
     machine = ReplicatedStateMachine()
     for record in (RECORD, RecordDecisions({}, guard, naming={"example.org": None})):
         step = machine.as_diff(record)
-        machine.apply(1, to_bytes((step,), proposer="a", wall=1.0))
+        machine.apply(1, to_bytes((step,), proposer="a", now_wall=1.0))
     assert (step.flaps, step.places) == ({MEMBER: (-4, None, 5.0)}, {"@example.org": ""})
     checkpoint = machine.state.checkpoint
     assert (checkpoint.guard, checkpoint.places) == (guard, {"": "p1"})

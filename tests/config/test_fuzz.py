@@ -12,7 +12,7 @@ from dnslb.config.config import FLAGS, FLAGS_BY_KEY, FLAGS_BY_NAME, TABLES, Conf
 from dnslb.config.load import load_config
 from dnslb.config.syntax.errors import ConfigProblems, format_key_path
 from dnslb.config.syntax.flag_types import Flag
-from dnslb.config.tables.table_keys import KEYS
+from dnslb.config.tables.table_keys import ALL_LB_KEYS
 from tests.config.loading import MINIMAL_ARGV
 
 SECRET = "hunter2secret"
@@ -71,7 +71,7 @@ SCALARS = st.one_of(
     st.just("0x" + "f" * 5000),
 )
 TOML_KEYS = st.one_of(
-    st.sampled_from([*FLAGS_BY_KEY, *FLAGS_BY_NAME, *TABLES, *KEYS, "monitor", "address"]),
+    st.sampled_from([*FLAGS_BY_KEY, *FLAGS_BY_NAME, *TABLES, *ALL_LB_KEYS, "monitor", "address"]),
     st.sampled_from(["max-withdraw-total", "window", "priority", "x.example", "X.example."]),
     TOML_TEXTS,
 ).map(toml_string)
@@ -95,7 +95,7 @@ def test_any_toml_document_loads_or_gives_clean_errors(document: str) -> None:
     check_file(document.encode())
 
 
-@given(st.dictionaries(st.sampled_from(KEYS).map(toml_string), VALUES, max_size=6))
+@given(st.dictionaries(st.sampled_from(ALL_LB_KEYS).map(toml_string), VALUES, max_size=6))
 def test_any_load_balancer_table_loads_or_gives_clean_errors(table: dict[str, str]) -> None:
     table_body = "\n".join(f"{key} = {value}" for key, value in table.items())
     endpoints = "" if '"endpoints"' in table_body else 'endpoints = ["http://192.0.2.1:80"]\n'

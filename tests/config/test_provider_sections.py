@@ -6,23 +6,23 @@ import inspect
 
 import pytest
 
-from dnslb.config.provider_sections import PROVIDERS
+from dnslb.config.provider_sections import PROVIDER_TYPES
 from dnslb.config.syntax.flag_types import URL, flags_of
 from tests.config.loading import MINIMAL_ARGV, Loader
 
-FLAGS = [(name, flag) for name, section in PROVIDERS.items() for flag in flags_of(section)]
+FLAGS = [(name, flag) for name, section in PROVIDER_TYPES.items() for flag in flags_of(section)]
 
 
 def test_every_provider_has_a_builder() -> None:
-    assert not [name for name, section in PROVIDERS.items() if inspect.isabstract(section)]
+    assert not [name for name, section in PROVIDER_TYPES.items() if inspect.isabstract(section)]
 
 
-@pytest.mark.parametrize("name", PROVIDERS)
+@pytest.mark.parametrize("name", PROVIDER_TYPES)
 def test_flags_documented_as_required_are_enforced(loader: Loader, name: str) -> None:
     problems = loader.problems(argv=[*MINIMAL_ARGV, "--provider", name, "--owner-id", "x"])
     assert problems == [
         f"--{flag.name}: required with provider {name}"
-        for flag in flags_of(PROVIDERS[name])
+        for flag in flags_of(PROVIDER_TYPES[name])
         if flag.shown_default == f"required with {name}"
     ]
 

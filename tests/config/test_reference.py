@@ -13,10 +13,10 @@ from dnslb.config.config import FLAGS, FLAGS_BY_NAME
 from dnslb.config.help_page_format import format_option
 from dnslb.config.reference import (
     discover_table,
+    flag_sections,
     flag_tables,
     help_lines,
     loadbalancer_table,
-    sections,
 )
 from dnslb.config.syntax.errors import ProblemCollector
 from dnslb.config.syntax.toml import Document, FromFile
@@ -56,7 +56,7 @@ def test_rendering_restores_an_edited_reference_table() -> None:
 
 
 def test_every_flag_appears_in_exactly_one_section() -> None:
-    listed_flags = [flag.name for _, members in sections() for flag in members]
+    listed_flags = [flag.name for _, members in flag_sections() for flag in members]
     assert sorted(listed_flags) == sorted(FLAGS_BY_NAME)
 
 
@@ -102,7 +102,7 @@ def test_the_example_defines_a_primary_and_a_standby() -> None:
     findings = ProblemCollector()
     reader = LoadBalancerReader(findings)
     reader.add_table(example["lb"], FromFile(Document("", "", example), ("lb",)))
-    findings.raise_if_fatal()
+    findings.raise_if_errors()
     (www,) = (lb for lb in reader.loadbalancers if lb.name == "www.example.org")
     assert [(e.address, e.priority, e.site) for e in www.endpoints] == [
         ("192.0.2.1", 0, "fra"),

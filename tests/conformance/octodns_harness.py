@@ -44,7 +44,10 @@ class YamlHarness:
             "escaped_semicolons": False,
         }
         self.provider = OctodnsProvider(
-            "octodns.provider.yaml.YamlProvider", settings, TOKEN.owner_id, accepted="zone"
+            "octodns.provider.yaml.YamlProvider",
+            settings,
+            TOKEN.owner_id,
+            accepted_behaviour="zone",
         )
 
     def _zone(self) -> dict[str, list[dict[str, Any]]]:

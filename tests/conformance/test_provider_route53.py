@@ -27,5 +27,5 @@ class TestRoute53ReadByName(TestRoute53, ConvergenceSuite):
     @pytest.fixture(autouse=True)
     def large_zone(self, monkeypatch: pytest.MonkeyPatch) -> None:
         """Make the zone look so large that reading names one by one is always cheaper."""
-        monkeypatch.setattr("dnslb.providers.route53.zones.PAGE", 0.01)
+        monkeypatch.setattr("dnslb.providers.route53.zones.ZONE_PAGE_SIZE", 0.01)
         monkeypatch.setattr("dnslb.providers.route53.zones.NAME_PAGE", 1)

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from dnslb.election.kubernetes.configmap_codec import STATE
+from dnslb.election.kubernetes.configmap_codec import JSON_KEY
 from dnslb.errors import KubernetesTemporary
 from dnslb.ports import StateStore
 from tests.conformance.state_store import PublishedStates, StateStoreSuite, running_store
@@ -46,7 +46,9 @@ class KubernetesStoreHarness:
 
     async def damage(self) -> None:
         config_map = self.storage.objects.get(CONFIG_MAPS, NAMESPACE, NAME)
-        config_map["data"][STATE] = config_map["data"][STATE].replace("192.0.2.1", "192.0.2.9", 1)
+        config_map["data"][JSON_KEY] = config_map["data"][JSON_KEY].replace(
+            "192.0.2.1", "192.0.2.9", 1
+        )
         self.storage.objects.replace(CONFIG_MAPS, NAMESPACE, NAME, config_map, 0)
 
 

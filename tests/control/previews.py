@@ -18,4 +18,4 @@ def preview(status: Status, *requests: Mapping[str, object]) -> messages.Preview
     ((*commands,),) = parse_preview_request(encode({"orders": [requests]}), NOW.wall)
     targets = [target for target in find_targets(commands, status) if target is not None]
     changes = [*map(change_message, status.changes)]
-    return PreviewBuilder(commands, targets, status, changes, NOW).message()
+    return PreviewBuilder(commands, targets, status, changes, NOW).build()

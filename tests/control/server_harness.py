@@ -12,7 +12,7 @@ import trio
 from dnslb.control.handlers import ControlHandlers
 from dnslb.control.server import ControlServer
 from dnslb.net.clock import FakeClock
-from dnslb.net.listeners import open_unix
+from dnslb.net.listeners import open_unix_listener
 from tests.doubles.operations import INSTANCE_INFO, FakeOperations, ep, lb, make_status
 
 STATUS = make_status(
@@ -44,7 +44,7 @@ class ControlServerHarness:
 @asynccontextmanager
 async def running_server(path: Path) -> AsyncIterator[ControlServerHarness]:
     control = ControlServerHarness(path)
-    listener = await open_unix(path)
+    listener = await open_unix_listener(path)
     async with trio.open_nursery() as nursery:
         await nursery.start(lambda **kwargs: control.server.serve([listener], **kwargs))
         yield control

@@ -41,7 +41,7 @@ def peer_with(*roles: str) -> PeerIdentity:
 
 def expect_denied(spec: RequestSpec, peer: PeerIdentity, port: AccessPolicy = PORT) -> AccessDenied:
     with pytest.raises(AccessDenied) as raised:
-        port.check(request(spec, peer))
+        port.authorize(request(spec, peer))
     return raised.value
 
 
@@ -69,7 +69,7 @@ def test_role_determines_read_and_write_access(
         (REMOVE_REQUEST, can_write),
     ):
         if allowed:
-            PORT.check(request(spec, peer_with(*roles)))
+            PORT.authorize(request(spec, peer_with(*roles)))
         else:
             assert expect_denied(spec, peer_with(*roles)).kind == "denied"
 
@@ -98,8 +98,8 @@ def test_loopback_grants_no_extra_access_to_certificate() -> None:
 @pytest.mark.parametrize("host", ["127.0.0.1", "127.9.9.9", "::1"])
 def test_without_tls_local_clients_have_read_only_access(host: str) -> None:
     peer = PeerIdentity((host, 9))
-    PORT.check(request(STATUS, peer))
-    PORT.check(request(LEADER, peer))
+    PORT.authorize(request(STATUS, peer))
+    PORT.authorize(request(LEADER, peer))
     for spec in (SYNC_REQUEST, REMOVE_REQUEST):
         error = expect_denied(spec, peer)
         assert (error.kind, error.details) == ("control-socket", {"socket": SOCKET})
@@ -118,8 +118,8 @@ def test_without_tls_remote_clients_are_denied(peer: PeerIdentity) -> None:
 
 
 def test_insecure_mode_grants_remote_clients_read_only_access() -> None:
-    port = AccessPolicy(SOCKET, insecure=True)
-    port.check(request(STATUS, REMOTE_PEER))
+    port = AccessPolicy(SOCKET, allows_plaintext=True)
+    port.authorize(request(STATUS, REMOTE_PEER))
     assert expect_denied(SYNC_REQUEST, REMOTE_PEER, port).kind == "control-socket"
     assert expect_denied(STATUS, peer_with("agent"), port).kind == "denied"
 
@@ -164,4 +164,4 @@ def test_unrecognized_request_is_classified_as_write(
 @pytest.mark.parametrize("body", [b"", b"[]", b'{"command":1}', b'{"command":"stats","x":1}'])
 def test_unparsable_raft_request_is_malformed(body: bytes) -> None:
     with pytest.raises(Malformed):
-        PORT.check(request(("POST", "/v1/raft", body), LOCAL_PEER))
+        PORT.authorize(request(("POST", "/v1/raft", body), LOCAL_PEER))

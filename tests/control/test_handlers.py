@@ -58,7 +58,7 @@ async def call_api(
 def handlers_with_rtt(round_trip_s: RoundTripLookup, clock: Clock) -> ControlHandlers:
     """Return the round-trip time that the instance with the agent a2 measured."""
     operations, info = FakeOperations(STATUS), replace(INSTANCE_INFO, instance_id="a2")
-    return ControlHandlers(operations, operations, info, clock, round_trip_s=round_trip_s)
+    return ControlHandlers(operations, operations, info, clock, get_round_trip_s=round_trip_s)
 
 
 async def test_reload_returns_all_errors_or_success_message() -> None:
@@ -72,7 +72,9 @@ async def test_reload_returns_all_errors_or_success_message() -> None:
         return reply
 
     operations = FakeOperations(STATUS)
-    handler = ControlHandlers(operations, operations, INSTANCE_INFO, FrozenClock(), reload=reload)
+    handler = ControlHandlers(
+        operations, operations, INSTANCE_INFO, FrozenClock(), reload_config=reload
+    )
     refusal = await handler(request)
     assert refusal.status == 409
     assert json.loads(await body_of(refusal))["error"] == "first: wrong\nsecond: wrong"
@@ -284,7 +286,7 @@ async def test_event_sequence_numbers_survive_buffer_truncation() -> None:
 async def test_followed_events_come_as_they_happen(autojump_clock: trio.abc.Clock) -> None:
     operations = FakeOperations(STATUS, entries=(entry("first"),))
     closing = trio.Event()
-    request = ServerRequest("GET", "/v1/events", "follow=1", closing=closing)
+    request = ServerRequest("GET", "/v1/events", "follow=1", stop_event=closing)
     response = await handlers(operations)(request)
     assert not isinstance(response.body, bytes)
     stream = aiter(response.body)

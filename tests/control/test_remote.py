@@ -14,7 +14,7 @@ from dnslb.control.handlers import WATCHERS_MAX, ControlHandlers
 from dnslb.control.server import REMOTE_LIMITS, ControlServer, make_remote_server
 from dnslb.net.clock import FakeClock
 from dnslb.net.http.server_connection import HttpStats
-from dnslb.net.listeners import PeerIdentity, bound_port, open_tcp, open_unix
+from dnslb.net.listeners import PeerIdentity, bound_port, open_tcp_listeners, open_unix_listener
 from dnslb.net.shared_port import SharedPort
 from tests.doubles.operations import INSTANCE_INFO, FakeOperations, ep, lb, make_status
 
@@ -63,7 +63,7 @@ class DaemonListeners:
 @asynccontextmanager
 async def running_listeners(path: Path) -> AsyncIterator[DaemonListeners]:
     daemon = DaemonListeners(path)
-    socket, listeners = await open_unix(path), await open_tcp(0)
+    socket, listeners = await open_unix_listener(path), await open_tcp_listeners(0)
     daemon.port = bound_port(listeners[0])
     async with trio.open_nursery() as nursery:
         await nursery.start(lambda **kwargs: daemon.control.serve([socket], **kwargs))

@@ -8,7 +8,7 @@ import pytest
 
 from dnslb.api.codec import decode
 from dnslb.control import serializers
-from dnslb.control.serializers import VoteLookup, endpoint_chunks, list_chunks, to_json
+from dnslb.control.serializers import VoteLookup, endpoint_chunks, json_list_chunks, to_json
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.election.cluster import ClusterView
@@ -177,7 +177,7 @@ def test_streamed_chunks_join_to_valid_json_for_any_length(count: int) -> None:
     )
     endpoints = endpoints_of(status)
     assert [e["endpoint"] for e in endpoints] == [e.endpoint.label for e in endpoint_views]
-    assert decode(b"".join(list_chunks(range(count), 150))) == list(range(count))
+    assert decode(b"".join(json_list_chunks(range(count), 150))) == list(range(count))
 
 
 def test_agent_that_is_not_reporting_votes_unknown_with_reason() -> None:

@@ -106,5 +106,5 @@ async def test_a_client_that_leaves_frees_its_stream(tmp_path: Path) -> None:
                 assert b" 200 " in bytes(await stream.receive_some(64))
                 stream.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, b"\0" * 8)
             with trio.fail_after(WAIT_TIMEOUT_S):
-                while control.server.stats.open:  # noqa: ASYNC110  # the server has no event
+                while control.server.stats.open_conns:  # noqa: ASYNC110  # the server has no event
                     await trio.sleep(0.001)

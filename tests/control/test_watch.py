@@ -181,7 +181,7 @@ async def test_stream_sends_snapshot_then_heartbeats(autojump_clock: trio.abc.Cl
     async with aclosing(streams.stream(trio.Event())) as stream:
         reader = EventReader(stream)
         assert await reader.next_event() == "snapshot"
-        assert streams.count == 1
+        assert streams.stream_count == 1
         assert reader.client_state.lbs == expected_lbs(BASE_STATUS)
         assert reader.client_state.events == [1, 2]
         began_at = trio.current_time()
@@ -189,7 +189,7 @@ async def test_stream_sends_snapshot_then_heartbeats(autojump_clock: trio.abc.Cl
             assert await reader.next_event() == "delta"
         assert trio.current_time() - began_at == pytest.approx(3 * HEARTBEAT_S)
         assert reader.client_state.lbs == expected_lbs(BASE_STATUS)
-    assert streams.count == 0
+    assert streams.stream_count == 0
 
 
 async def test_changes_are_sent_immediately_but_rate_limited(
@@ -260,7 +260,7 @@ async def test_a_stream_that_waits_ends_within_a_heartbeat(
         with pytest.raises(StopAsyncIteration):
             await reader.next_event()
         assert trio.current_time() - began_at <= HEARTBEAT_S
-    assert streams.count == 0
+    assert streams.stream_count == 0
 
 
 async def test_reload_sends_snapshot_and_deltas_resume(

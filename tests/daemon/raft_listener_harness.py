@@ -70,7 +70,7 @@ async def running_listener(raft: RaftConfig) -> AsyncIterator[RaftListenerHarnes
         yield raft_port
         raft_port.listener.stop_serving()
     await raft_port.listener.aclose()
-    assert raft_port.counters.faults == 0
+    assert raft_port.counters.exception_count == 0
 
 
 async def connect_tcp(address: str) -> trio.abc.Stream:

@@ -62,11 +62,11 @@ def make_loop(decider: Any, mailbox: Mailbox, store: Any = None) -> Reconciler:
         decider,
         mailbox,
         clock=Clock(),
-        zones=Zones(),  # type: ignore[arg-type]
-        commits=CommitQueue(store, mailbox.put_nowait),
+        dispatcher=Zones(),  # type: ignore[arg-type]
+        commit_queue=CommitQueue(store, mailbox.put_nowait),
         elector=unused,  # type: ignore[arg-type]
         log=unused,  # type: ignore[arg-type]
-        publish=unused,
+        publish_status=unused,
         deliver_reply=unused,
         use_endpoints=unused,
     )
@@ -79,7 +79,7 @@ async def test_a_commit_does_not_wait_for_the_next_step() -> None:
     mailbox.put_nowait(DeadlineReached())
     async with trio.open_nursery() as nursery:
         nursery.start_soon(make_loop(decider, mailbox, store).run)
-        await mailbox.wait_quiet()
+        await mailbox.wait_idle()
         await trio.testing.wait_all_tasks_blocked()
         nursery.cancel_scope.cancel()
     assert decider.was_asked == [False, True]
@@ -164,7 +164,7 @@ async def test_the_mailbox_is_quiet_only_when_its_last_event_has_been_handled(
     mailbox.put_nowait(DeadlineReached())
     async with trio.open_nursery() as nursery:
         nursery.start_soon(make_loop(controller, mailbox).run)
-        await mailbox.wait_quiet()
+        await mailbox.wait_idle()
         assert controller.is_done
-        assert mailbox.is_quiet
+        assert mailbox.is_idle
         nursery.cancel_scope.cancel()

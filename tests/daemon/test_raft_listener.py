@@ -21,7 +21,7 @@ from dnslb.daemon.alerting.registry import ActiveAlerts
 from dnslb.daemon.listeners.raft import RaftListener
 from dnslb.net.clock import wall_s
 from dnslb.net.http.messages import ServerRequest
-from dnslb.net.listeners import ListenError, PeerIdentity, open_tcp
+from dnslb.net.listeners import ListenError, PeerIdentity, open_tcp_listeners
 from dnslb.net.tls import TlsError, describe_handshake_error
 from tests.daemon.raft_listener_harness import (
     GET,
@@ -132,13 +132,13 @@ async def test_renewed_certificate_is_used_for_new_connections(
         tls.crt.write_text("half a f")
         async with trio.open_nursery() as nursery:
             nursery.start_soon(try_connect, raft_port)
-        assert "not a PEM file" in str(raft_port.listener.tls.server.problem)
+        assert "not a PEM file" in str(raft_port.listener.tls.server_ctx.problem)
         assert caplog.records == [], "the alert is logged instead"
         tls.crt.unlink()
         os.unlink(str(tls.key))
         paths(tmp_path, "fra-1")
         await try_connect(raft_port)
-        assert raft_port.listener.tls.server.problem is None
+        assert raft_port.listener.tls.server_ctx.problem is None
 
 
 async def try_connect(raft_port: RaftListenerHarness) -> None:
@@ -157,7 +157,7 @@ async def test_without_tls_api_is_local_and_read_only(caplog: pytest.LogCaptureF
         assert b'"kind":"control-socket","socket":"/run/dnslb/here.sock"' in response
         remote_request = ServerRequest("GET", "/v1/status", peer=PeerIdentity(("192.0.2.1", 1)))
         assert (
-            await raft_port.handlers(remote_request, permission=raft_port.listener.access_policy)
+            await raft_port.handlers(remote_request, access_policy=raft_port.listener.access_policy)
         ).status == 403
     assert raft_port.peer_identities == [(None, None)]
     assert raft_port.operations.commands == []
@@ -174,7 +174,7 @@ async def test_insecure_warning_mentions_binding_to_all_addresses(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     named = replace(config(insecure=True), address=Address("node.example", 1), bind=Address("", 0))
-    with patch("dnslb.daemon.listeners.raft.open_tcp", return_value=[]) as opened:
+    with patch("dnslb.daemon.listeners.raft.open_tcp_listeners", return_value=[]) as opened:
         await make_listener(named).open()
     opened.assert_awaited_once_with(0, "")
     assert "anyone who can reach port 0 on any address of this machine can" in caplog.text
@@ -183,7 +183,7 @@ async def test_insecure_warning_mentions_binding_to_all_addresses(
 async def test_missing_certificate_or_port_in_use_fails_startup(pki: Path, tmp_path: Path) -> None:
     with pytest.raises(TlsError, match="none cannot be read"):
         await make_listener(config(paths(pki, "fra-1", crt=tmp_path / "none"))).open()
-    (taken,) = await open_tcp(0)
+    (taken,) = await open_tcp_listeners(0)
     port = taken.socket.getsockname()[1]
     with pytest.raises(ListenError, match="already in use"):
         await make_listener(config(port=port)).open()

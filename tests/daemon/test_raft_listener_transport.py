@@ -17,7 +17,7 @@ from dnslb.control.metrics.families import Counters
 from dnslb.daemon.listeners.raft import RaftListener
 from dnslb.election.raft.consensus.messages import RequestVote, StaleTermMessage
 from dnslb.election.raft.network import transport
-from dnslb.election.raft.network.handshake import MAGIC, Hello, greeting_frame
+from dnslb.election.raft.network.handshake import MAGIC, Hello, encode_greeting_frame
 from dnslb.election.raft.network.transport import GREETINGS_PER_HOST_MAX, Transport, dial_tcp
 from dnslb.errors import CommandRefused
 from dnslb.net.clock import wall_s
@@ -115,7 +115,7 @@ async def test_flood_with_another_certificate_does_not_evict_member(
     # The flood's handshakes may take a slow machine longer than a greeting may take.
     monkeypatch.setattr(transport, "GREETING_TIMEOUT_S", WAIT_TIMEOUT_S)
     one = Member("fra-1", paths(pki, "fra-1"))
-    greeting = MAGIC + greeting_frame(Hello("fra-2", "fra-1", "c1", "ab", 1))
+    greeting = MAGIC + encode_greeting_frame(Hello("fra-2", "fra-1", "c1", "ab", 1))
     async with running_members(one):
         slow = await dial(one.address, paths(pki, "fra-2"))
         await slow.send_all(greeting[:-1])

@@ -27,7 +27,7 @@ async def test_ready_once_config_is_corrected(tmp_path: Path, corrected: str) ->
         await endpoint.bind(("127.0.0.1", 0))
         valid_toml += f'endpoints = ["tcp://127.0.0.1:{endpoint.getsockname()[1]}"]\n'
         path.write_text(f"{valid_toml}ttl = 0\n")
-        instance = Instance(replace(load(at_start=True), is_port_explicit=False))
+        instance = Instance(replace(load(is_startup=True), is_port_explicit=False))
         path.write_text(valid_toml)
         async with trio.open_nursery() as nursery, httpx.AsyncClient(trust_env=False) as client:
             nursery.start_soon(instance.run)

@@ -60,7 +60,7 @@ from dnslb.model.dns.records import (
     ZoneReading,
 )
 from dnslb.model.election.lease import FencingToken, Lease, Takeover
-from dnslb.model.names import longest_zone
+from dnslb.model.names import most_specific_zone
 from dnslb.model.operator_commands import Command, CommandKind
 from dnslb.model.state.decision_settings import ProviderSettings, Settings
 from dnslb.model.state.stored_state import ActivateConfig, StoredState
@@ -220,7 +220,9 @@ class ControllerSim:
                     assert alert.severity in entry_of(alert.kind).severities
             case FindZones(names):
                 failure = Failure("temporary", self.lookup_error) if self.lookup_error else None
-                return [ZoneLookupEnded(n, failure or longest_zone(n, self.zones)) for n in names]
+                return [
+                    ZoneLookupEnded(n, failure or most_specific_zone(n, self.zones)) for n in names
+                ]
             case ClaimMarker(zone, token, names):
                 failure, listed = self._take_fence(zone, token), self.listed.get(zone, ())
                 if failure is None:
@@ -397,7 +399,7 @@ class ControllerSim:
                 end, refresh if keep_fresh else end, end if deadline is None else max(deadline, 0.0)
             )
             wake_mono = max(wake_mono, self.now.mono)
-            self.now = self.now.later(wake_mono - self.now.mono)
+            self.now = self.now.advanced_by(wake_mono - self.now.mono)
             if keep_fresh and self.now.mono >= refresh:
                 refresh += every_s
                 for agent in list(self._votes):

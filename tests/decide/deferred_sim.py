@@ -49,7 +49,7 @@ from dnslb.model.dns.records import (
     ZoneReading,
 )
 from dnslb.model.election.lease import FencingToken, Lease
-from dnslb.model.names import longest_zone
+from dnslb.model.names import most_specific_zone
 from dnslb.model.operator_commands import Command, CommandKind
 from dnslb.model.state.decision_settings import GuardSettings, ProviderSettings, Settings
 from dnslb.model.state.stored_state import StoredState
@@ -295,7 +295,7 @@ class DeferredControllerSim:
     def finish_lookup(self) -> None:
         if self.zone_lookups:
             name = self.zone_lookups.popleft()
-            self.step(ZoneLookupEnded(name, longest_zone(name, ZONES)))
+            self.step(ZoneLookupEnded(name, most_specific_zone(name, ZONES)))
 
     def drain_queues(self) -> None:
         """Execute all queued actions without faults."""
@@ -333,7 +333,7 @@ class DeferredControllerSim:
                 "the last step left something to do"
             )
             wake_mono = min(end, repeat_mono, end if deadline is None else deadline)
-            self.now = self.now.later(max(0.0, wake_mono - self.now.mono))
+            self.now = self.now.advanced_by(max(0.0, wake_mono - self.now.mono))
             if repeat and self.now.mono >= repeat_mono:
                 for agent in sorted(self.reports.keys() - self.muted_agents):
                     self.report(agent, self.last_votes(agent))

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from dnslb.decide.events_and_actions import Event, LeaseChanged, LoopStalled, ReportArrived
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.dns.records import Change, Failure, FailureKind, Plan, RRsetKey
-from dnslb.model.names import longest_zone
+from dnslb.model.names import most_specific_zone
 from dnslb.model.operator_commands import CommandKind
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from tests.decide.deferred_sim import AGENTS, FOREIGN_RECORDS, ZONES, DeferredControllerSim
@@ -57,7 +57,7 @@ class RandomWalk(DeferredControllerSim):
         for change in plan.changes:
             assert change.key not in FOREIGN_RECORDS, f"touches {change.key}"
             assert change.key.name in self.all_names, f"touches {change.key}"
-            assert longest_zone(change.key.name, ZONES) == plan.zone
+            assert most_specific_zone(change.key.name, ZONES) == plan.zone
             lb = self.settings.by_name.get(change.key.name)
             if lb is None:
                 assert change.key.name in self.state.operator.deletions
@@ -72,7 +72,7 @@ class RandomWalk(DeferredControllerSim):
         kinds = {e.address: o.kind for e in lb.endpoints if (o := overrides.get((lb.name, e.id)))}
         up_addresses = {a for a in lb.addresses if kinds.get(a, "") == "force-up"}
         up_addresses |= {a for a in lb.addresses if a not in kinds and states[a] == "up"}
-        for address in change.withdrawn:
+        for address in change.withdrawals:
             if address not in lb.addresses or kinds.get(address) in ("drain", "force-down"):
                 continue
             stalled = self.since_stall is not None and len(self.since_stall) < 2
@@ -99,7 +99,7 @@ class RandomWalk(DeferredControllerSim):
         """Check that health-based withdrawals are durably charged to the guard before dispatch."""
         window = self.state.checkpoint.guard.window
         charged = window.withdrawn if window else frozenset()
-        for address in change.withdrawn:
+        for address in change.withdrawals:
             if kinds.get(address) in ("drain", "force-down") or self.state.operator.approvals:
                 continue
             if self.is_failback(lb, change, address):
@@ -320,6 +320,6 @@ class RandomWalk(DeferredControllerSim):
         assert not self.open_commands
         writer, store = self.controller._writer, self.controller._store
         assert not writer.in_flight.approvals
-        assert not store._commands
+        assert not store._pending_commands
         assert not store._consumed_ids
         assert not self.latched_addresses()

@@ -76,7 +76,7 @@ def test_override_without_expiry_raises_a_reminder_alert_on_time() -> None:
     assert "endless-force-up" not in sim.kinds()
     sim.wait(1)
     assert "endless-force-up" in sim.kinds()
-    sim.now = sim.now.later(7 * 86400 - 3601)
+    sim.now = sim.now.advanced_by(7 * 86400 - 3601)
     sim.feed(DeadlineReached())
     assert "endless-drain" not in sim.kinds()
     sim.wait(1, keep_fresh=False)

@@ -132,7 +132,7 @@ def test_status_updates_are_throttled_except_after_a_command() -> None:
         actions = sim.controller.step(event, sim.now)
         return any(isinstance(action, PublishStatus) for action in actions)
 
-    sim.now = sim.now.later(1)
+    sim.now = sim.now.advanced_by(1)
     assert is_shown(DeadlineReached())
     assert not is_shown(report(sim, address_of(0)))
     assert sim.controller.deadline() <= sim.now.mono + 0.2

@@ -61,7 +61,7 @@ def test_withdrawals_complete_despite_repeated_stalls() -> None:
         while queue:
             for action in sim.controller.step(queue.popleft(), sim.now):
                 queue.extend(sim._execute(action))
-        sim.now = sim.now.later(2.0)
+        sim.now = sim.now.advanced_by(2.0)
     assert published_count(sim) == 0
 
 

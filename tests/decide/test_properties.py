@@ -46,7 +46,7 @@ def test_changed_since_lists_exactly_the_monitors_whose_vote_result_differs(moni
     columns = [bytes(m[i] for m in monitors) for i in range(4)]
     before, now = (count_votes(votes, len(monitors), 2) for votes in (columns[:2], columns[2:]))
     changed = [i for i in range(len(monitors)) if before.verdict(i) != now.verdict(i)]
-    assert list(now.changed_since(before)) == changed
+    assert list(now.changed_indexes(before)) == changed
 
 
 @pytest.mark.parametrize("agents", range(1, 8))
@@ -122,7 +122,7 @@ class RandomWalk:
             new_sim.records, new_sim.state, new_sim.now = (
                 old_sim.records,
                 old_sim.state,
-                old_sim.now.later(1),
+                old_sim.now.advanced_by(1),
             )
         return new_sim
 

@@ -11,7 +11,7 @@ from dnslb.decide.events_and_actions import (
     LoopStalled,
     SettingsChanged,
 )
-from dnslb.decide.health.votes import fresh_until
+from dnslb.decide.health.votes import report_expiry_mono
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.errors import PlanRefused
 from dnslb.model.balancers.monitor_list import MonitorList
@@ -82,7 +82,7 @@ def test_after_a_long_stall_withdrawals_wait_for_a_new_round() -> None:
     sim = start_sim()
     sim.vote("a1", {"192.0.2.1": "down"})
     sim.feed(LoopStalled(5.0))
-    sim.now = sim.now.later(0.1)
+    sim.now = sim.now.advanced_by(0.1)
     sim.vote("a2", {"192.0.2.1": "down"}, complete=False)
     assert sim.dns(NAME) == THREE_IPS
     sim.vote("a1", {})
@@ -96,7 +96,7 @@ def test_round_reported_after_a_stall_but_before_its_handling_counts() -> None:
     """Rule 3.2 of `safety.md`."""
     sim = start_sim()
     ended_mono = sim.now.mono
-    sim.now = sim.now.later(0.2)  # other events came first
+    sim.now = sim.now.advanced_by(0.2)  # other events came first
     sim.feed(LoopStalled(5.0, ended_mono))
     for agent in ("a1", "a2"):
         sim.vote(agent, {"192.0.2.1": "down"}, arrived_mono=ended_mono + 0.1)
@@ -121,7 +121,7 @@ def test_stalled_time_does_not_count_toward_down_after(after_s: float, told_firs
     sim.wait(4)
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(after_s)
-    sim.now = sim.now.later(1.5)
+    sim.now = sim.now.advanced_by(1.5)
     if not told_first:
         sim.vote("a3", {})
     sim.feed(LoopStalled(1.5))
@@ -138,7 +138,7 @@ def test_repeated_short_stalls_do_not_postpone_down_after_forever() -> None:
     sim.wait(4)
     sim.vote_all({"192.0.2.1": "down"})
     for _ in range(25):
-        sim.now = sim.now.later(0.5)
+        sim.now = sim.now.advanced_by(0.5)
         sim.feed(LoopStalled(0.5))
     assert sim.dns(NAME) == THREE_IPS[1:]
 
@@ -208,15 +208,15 @@ def report(**options: object) -> Report:
 
 def test_report_expiry_depends_on_arrival_time_age_and_clock_skew() -> None:
     """Rule 4.2 of `safety.md`."""
-    assert fresh_until(report(), None, 45) == 1045
-    assert fresh_until(report(age_s=20.0), None, 45) == 1025
-    assert fresh_until(report(sent_wall=4990.0), 0.0, 45) == 1035
-    assert fresh_until(report(age_s=20.0, sent_wall=4995.0), 0.0, 45) == 1025
-    assert fresh_until(report(sent_wall=4990.0), 10.0, 45) == 1045
-    assert fresh_until(report(sent_wall=5005.0), -5.0, 45) == 1045
-    assert fresh_until(report(sent_wall=4980.0, stored=True), None, 45) == 1025
-    assert fresh_until(report(sent_wall=4900.0, stored=True), None, 45) < 1000
-    assert fresh_until(report(sent_wall=4980.0), 20.0, 45) == float("-inf")
+    assert report_expiry_mono(report(), None, 45) == 1045
+    assert report_expiry_mono(report(age_s=20.0), None, 45) == 1025
+    assert report_expiry_mono(report(sent_wall=4990.0), 0.0, 45) == 1035
+    assert report_expiry_mono(report(age_s=20.0, sent_wall=4995.0), 0.0, 45) == 1025
+    assert report_expiry_mono(report(sent_wall=4990.0), 10.0, 45) == 1045
+    assert report_expiry_mono(report(sent_wall=5005.0), -5.0, 45) == 1045
+    assert report_expiry_mono(report(sent_wall=4980.0, stored=True), None, 45) == 1025
+    assert report_expiry_mono(report(sent_wall=4900.0, stored=True), None, 45) < 1000
+    assert report_expiry_mono(report(sent_wall=4980.0), 20.0, 45) == float("-inf")
 
 
 def test_large_agent_clock_skew_raises_an_alert() -> None:
@@ -469,10 +469,10 @@ KEY = RRsetKey(NAME, "A")
 )
 def test_plan_check_rejects_invalid_changes(change: Change, message: str) -> None:
     with pytest.raises(PlanRefused, match=message):
-        Plan("example.org", (change,), 0).check({NAME})
+        Plan("example.org", (change,), 0).validate({NAME})
 
 
 def test_plan_check_rejects_a_name_outside_its_zone() -> None:
     change = Change(KEY, None, RRset(KEY, 60, THREE_IPS), "r", "health")
     with pytest.raises(PlanRefused, match="outside"):
-        Plan("example.net", (change,), 0).check({NAME})
+        Plan("example.net", (change,), 0).validate({NAME})

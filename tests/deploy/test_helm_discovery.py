@@ -10,7 +10,7 @@ import trio
 
 from dnslb.config.tables.kubernetes_source import parse_url
 from dnslb.daemon.endpoints.kubernetes_discovery.watch import SourceWatch
-from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigChoice
+from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigSelector
 from tests.deploy.manifests import CHART, find_workload, helm, parse_manifests, render_chart
 from tests.system.kubernetes.kube_namespace import Namespace
 from tests.system.kubernetes.kube_objects import (
@@ -52,7 +52,7 @@ def test_rules_of_the_chart_allow_reading_only_the_listed_objects(kube: Namespac
     kubeconfig = kube.server.write_kubeconfig(kube.directory / "pod", kube.token(), kube.name)
 
     def read(url: str) -> SourceWatch:
-        watch = SourceWatch(parse_url(url), KubeconfigChoice(kubeconfig))
+        watch = SourceWatch(parse_url(url), KubeconfigSelector(kubeconfig))
         trio.run(watch.read_once)
         return watch
 

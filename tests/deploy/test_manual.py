@@ -26,11 +26,11 @@ def test_help_shows_the_manual_of_its_own_installation(
 ) -> None:
     module = tmp_path / packages_dir / Path(help_lookup.__file__).relative_to(ROOT)
     monkeypatch.setattr(help_lookup, "__file__", str(module))
-    assert help_lookup.overview().endswith(": not installed")
+    assert help_lookup.render_overview().endswith(": not installed")
     for directory in (tmp_path / "share/doc/dnslb/docs", tmp_path / manual_dir):
         directory.parent.mkdir(parents=True)
         directory.symlink_to(ROOT / "docs")
-    assert help_lookup.overview().endswith(f": {tmp_path / manual_dir}")
+    assert help_lookup.render_overview().endswith(f": {tmp_path / manual_dir}")
 
 
 @pytest.mark.long  # pip downloads the build backend

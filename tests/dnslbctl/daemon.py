@@ -26,7 +26,7 @@ from dnslb.control.server import ControlServer
 from dnslb.model.current_time import Now
 from dnslb.model.views.status import Status
 from dnslb.net.clock import Clock
-from dnslb.net.listeners import open_unix
+from dnslb.net.listeners import open_unix_listener
 from tests.doubles.operations import INSTANCE_INFO, NOW, FakeOperations
 from tests.patience import WAIT_TIMEOUT_S
 
@@ -69,12 +69,12 @@ class Daemon:
             self.fake_ops,
             self._info,
             FrozenClock(),
-            round_trip_s=self._round_trip_s,
-            status_of=self._status_of,
+            get_round_trip_s=self._round_trip_s,
+            get_http_status=self._status_of,
             history=self._history,
         )
         self._server = ControlServer(handlers, on_error=self.errors.append)
-        listener = await open_unix(self.path)
+        listener = await open_unix_listener(self.path)
         async with trio.open_nursery() as nursery:
             await nursery.start(lambda **kwargs: self._serve(listener, **kwargs))
             self._started.set()

@@ -21,7 +21,7 @@ from dnslb.control.handlers import ControlHandlers
 from dnslb.control.server import ControlServer, make_remote_server
 from dnslb.net.clock import wall_s
 from dnslb.net.http.server_connection import RejectionReason
-from dnslb.net.listeners import PeerIdentity, bound_port, open_tcp, open_unix
+from dnslb.net.listeners import PeerIdentity, bound_port, open_tcp_listeners, open_unix_listener
 from dnslb.net.shared_port import SharedPort
 from dnslb.net.tls import TlsFiles, server_context
 from dnslbctl.__main__ import main, raftadmin
@@ -78,13 +78,13 @@ class Member:
         shared_port = SharedPort(
             serve_http=remote_server.serve_stream,
             serve_other=self._record_frames,
-            tls=(lambda: context) if context else None,
+            get_tls_context=(lambda: context) if context else None,
             on_refused=lambda *refusal: self.refusals.append(refusal),
         )
-        listeners = await open_tcp(self.port, self.host)
+        listeners = await open_tcp_listeners(self.port, self.host)
         self.port = bound_port(listeners[0])
         async with trio.open_nursery() as nursery:
-            socket = await open_unix(self.socket)
+            socket = await open_unix_listener(self.socket)
             await nursery.start(lambda **kwargs: control_server.serve([socket], **kwargs))
             await nursery.start(shared_port.serve, listeners)
             self._started.set()

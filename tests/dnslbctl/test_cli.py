@@ -44,8 +44,8 @@ def test_every_command_has_a_handler_and_a_help_entry() -> None:
     names = [spec.name for spec in cli.COMMANDS]
     assert {*names, cli.COMPLETE_COMMAND} == set(commands.HANDLERS)
     assert sorted(names) == sorted(name for _, group in help_text.COMMAND_GROUPS for name in group)
-    assert all(f"  {name}" in help_text.overview() for name in names)
-    assert all(len(line) <= 80 for line in help_text.overview().splitlines())
+    assert all(f"  {name}" in help_text.main_help() for name in names)
+    assert all(len(line) <= 80 for line in help_text.main_help().splitlines())
 
 
 @pytest.mark.parametrize("spec", cli.COMMANDS, ids=lambda verb: verb.name)

@@ -10,7 +10,7 @@ import pytest
 
 from dnslbctl.__main__ import main
 from dnslbctl.cli import Invocation
-from dnslbctl.command.read_commands import endpoints
+from dnslbctl.command.read_commands import fetch_endpoints
 from dnslbctl.connection.session import CommandSession
 from tests.dnslbctl.daemon import running_daemon
 from tests.doubles.operations import ep, lb, make_status
@@ -86,7 +86,7 @@ def test_shared_zone_alone_does_not_make_a_name_a_suggestion(
 
 
 def test_top_renders_only_the_first_rows_and_keeps_the_page_length() -> None:
-    view = endpoints(CommandSession(Invocation("endpoints", [], {"--sort": "state"})))
+    view = fetch_endpoints(CommandSession(Invocation("endpoints", [], {"--sort": "state"})))
     page, top_lines = [*view.page()], [*view.top_lines(2)]
     assert top_lines == [*page[:3], "", ""], "a heading and two endpoints"
     assert len(top_lines) == len(page)

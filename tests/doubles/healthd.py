@@ -13,7 +13,7 @@ import trio
 
 from dnslb.net.http.messages import TEXT, Response, ServerRequest
 from dnslb.net.http.server import HttpServer
-from dnslb.net.listeners import bound_port, open_tcp
+from dnslb.net.listeners import bound_port, open_tcp_listeners
 from dnslb.net.tls import TlsFiles, TlsListener, server_context
 
 KEYS = ["IP", "Port", "Healthy", "Message", "DidChange"]
@@ -43,7 +43,7 @@ class GoHealthd:
         return f"https://127.0.0.1:{self.port}/"
 
     async def serve(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        listeners = await open_tcp(self.port)
+        listeners = await open_tcp_listeners(self.port)
         self.port = bound_port(listeners[0])
         errors: list[Exception] = []
         server = HttpServer(self._handle, on_error=errors.append)

@@ -11,7 +11,7 @@ from dnslb.errors import ProviderConflict, ProviderError, ProviderRefusal
 from dnslb.model.names import marker_name
 from dnslb.providers.common.generic_provider import AsyncCache
 from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord
-from dnslb.providers.hosted.api import Batch, Listing
+from dnslb.providers.hosted.api import Batch, ZoneListing
 
 PAGE = 10
 
@@ -56,13 +56,15 @@ class MemoryHostedApi:
     async def calls_to_read_zone(self, zone: str) -> int:
         return len(await self._call(zone)) // PAGE + 1
 
-    async def read_zone(self, zone: str) -> Listing:
+    async def read_zone(self, zone: str) -> ZoneListing:
         page_count = await self.calls_to_read_zone(zone)
-        return Listing(await self._call(zone, *["page"] * page_count), calls=page_count)
+        return ZoneListing(await self._call(zone, *["page"] * page_count), calls=page_count)
 
-    async def read_name(self, zone: str, name: str) -> Listing:
+    async def read_name(self, zone: str, name: str) -> ZoneListing:
         names = {name, marker_name(zone)} if self.reads_marker_with_name else {name}
-        return Listing([record for record in await self._call(zone, name) if record.name in names])
+        return ZoneListing(
+            [record for record in await self._call(zone, name) if record.name in names]
+        )
 
     def batch_share(self, edit: RRsetEdit) -> float:
         return 1 / 64
@@ -76,7 +78,7 @@ class MemoryHostedApi:
             raise ProviderConflict("The condition failed.")
         deleted_keys = {edit.key for edit in batch.edits if not edit.values}
         for edit in batch.edits if self.compares else ():
-            if self.values(zone, *edit.key) != sorted(record.value for record in edit.present):
+            if self.values(zone, *edit.key) != sorted(record.value for record in edit.old_rrs):
                 raise ProviderConflict(f"{edit.key} has changed.")
             cname_key = edit.key._replace(rtype="CNAME")
             if (

@@ -19,7 +19,7 @@ from dnslb.model.cname import CNAME, MANAGED_RTYPES
 from dnslb.model.dns.readiness import Blocker
 from dnslb.model.dns.records import Capabilities, Plan, RRset, RRsetKey, WriteReceipt, ZoneReading
 from dnslb.model.election.lease import FencingToken, Takeover
-from dnslb.model.names import longest_zone
+from dnslb.model.names import most_specific_zone
 from dnslb.providers.common import marker
 from dnslb.providers.common.cname import (
     cname_conflict,
@@ -119,7 +119,7 @@ class MemoryProvider:
 
     async def find_zone(self, name: str) -> str | None:
         await self._inject_fault("find_zone")
-        return longest_zone(name, self._zones)
+        return most_specific_zone(name, self._zones)
 
     async def read(
         self,
@@ -173,7 +173,7 @@ class MemoryProvider:
 
     def _check_preconditions(self, plan: Plan, token: FencingToken) -> None:
         zone = self._get(plan.zone)
-        plan.check({change.key.name for change in plan.changes})
+        plan.validate({change.key.name for change in plan.changes})
         if self._capabilities.marked:
             marker.check_can_write(plan.zone, zone.marker, token)
         if len(plan.changes) > self._capabilities.batch_max:
@@ -193,7 +193,7 @@ class MemoryProvider:
                 raise conflict_error(conflict, plan.zone)
 
     def _zone_of(self, name: str) -> _Zone:
-        zone = longest_zone(name, self._zones)
+        zone = most_specific_zone(name, self._zones)
         if zone is None:
             raise ProviderRefusal(f"{name} lies in no zone here.")
         return self._zones[zone]

@@ -48,7 +48,9 @@ class NameLeader:
 
     def store(self, discoveries):
         merged_entries = {**self.discovery.targets, **discoveries}
-        self.discovery.use_stored({key: rows for key, rows in merged_entries.items() if rows})
+        self.discovery.set_stored_targets(
+            {key: rows for key, rows in merged_entries.items() if rows}
+        )
 
     def declarations(self, label):
         rows_by_label = {

@@ -8,7 +8,7 @@ from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.stored_state import (
     Flaps,
     GuardMemory,
-    Member,
+    LbAddress,
     OwnedRRset,
     RecordDecisions,
     WithdrawalWindow,
@@ -23,7 +23,7 @@ def mass_withdrawal(names: int, later_s: float = 0.0) -> RecordDecisions:
     """
     rng = random.Random(names)
     lbs = [f"www.{rng.getrandbits(40):010x}.example" for _ in range(names)]
-    withdrawn_members: list[Member] = [(lb, SHARED_ADDRESS) for lb in lbs]
+    withdrawn_members: list[LbAddress] = [(lb, SHARED_ADDRESS) for lb in lbs]
     return RecordDecisions(
         {
             RRsetKey(lb, "A"): OwnedRRset(lb[4:], 60, (SHARED_ADDRESS, "192.0.2.2"), ("192.0.2.2",))

@@ -14,7 +14,7 @@ from dnslb.model.current_time import Now
 def test_resignation_back_off_doubles_up_to_a_limit_and_resets_when_stable() -> None:
     resignations, mono, pauses = ResignationBackoff(), 5.0, []
     for _ in range(2000):
-        pause_s, sentence = resignations.add("another writer holds the fence", mono)
+        pause_s, sentence = resignations.record_resignation("another writer holds the fence", mono)
         assert sentence.endswith(
             f"not update DNS for {pause_s:.0f} s: another writer holds the fence"
         )
@@ -22,7 +22,7 @@ def test_resignation_back_off_doubles_up_to_a_limit_and_resets_when_stable() -> 
         mono += pause_s
     assert pauses[:6] == [PAUSE_S_MIN, 20, 40, 80, 160, PAUSE_S_MAX]
     assert set(pauses[6:]) == {PAUSE_S_MAX}
-    assert resignations.add("", mono + 2 * PAUSE_S_MAX)[0] == PAUSE_S_MIN
+    assert resignations.record_resignation("", mono + 2 * PAUSE_S_MAX)[0] == PAUSE_S_MIN
 
 
 def test_wall_clock_step_is_detected_but_a_suspend_is_not_a_step() -> None:

@@ -73,7 +73,7 @@ async def test_state_and_lock_are_restored(monitored_store: MonitoredStore, loss
     os.utime(monitored_store.backup / "state.json", (1, 1))
     DATA_LOSS_CASES[loss](monitored_store.path, monitored_store.backup)
     await monitored_store.watch.require_durable()
-    await monitored_store.watch.check()
+    await monitored_store.watch.check_and_repair()
     assert [kind for kind, _ in monitored_store.daemon.events] == ["state-store"]
     assert not monitored_store.daemon.alerts
     assert await monitored_store.stored_pauses() == {"old", "new"}
@@ -86,7 +86,7 @@ async def test_state_and_lock_are_restored(monitored_store: MonitoredStore, loss
 async def test_touched_or_linked_file_is_not_reported(monitored_store: MonitoredStore) -> None:
     os.utime(monitored_store.path / "state.json", (1, 1))
     os.link(monitored_store.path / "state.json", monitored_store.backup / "linked")
-    await monitored_store.watch.check()
+    await monitored_store.watch.check_and_repair()
     assert (monitored_store.daemon.events, monitored_store.daemon.alerts) == ([], {})
 
 
@@ -128,9 +128,9 @@ async def test_state_of_another_instance_is_never_overwritten(
     with StateDirectory(monitored_store.path):
         with pytest.raises(StoreError):
             await monitored_store.pause("newest")
-        await monitored_store.watch.check()
+        await monitored_store.watch.check_and_repair()
     with pytest.raises(CommandRefused, match="stored its own state"):
         await monitored_store.watch.require_durable()
-    assert monitored_store.watch.is_taken
+    assert monitored_store.watch.is_locked_by_other
     assert await monitored_store.stored_pauses() == {"old"}
     StateDirectory(monitored_store.path).close()

@@ -97,7 +97,7 @@ async def test_legacy_file_without_slots_is_read(tmp_path: Path) -> None:
     old_state = StoredState().apply(CHANGES[0])
     path.write_bytes(to_bytes(SavedState(old_state, epoch=7, clean_stop=True)))
     store = StateFileStore(path, clock)
-    assert await store.begin_run() == RunStart(7, clean_start=True)
+    assert await store.begin_run() == RunStart(7, is_clean_start=True)
     new_state = await store.propose(CHANGES[1:])
     assert (await load_state(path, clock))[0] == new_state
     path.write_bytes(to_bytes(SavedState(old_state))[:-30])
@@ -181,9 +181,9 @@ async def test_clean_stop_flag_applies_to_the_next_start_only(tmp_path: Path) ->
     path = tmp_path / "state.json"
     first_store = StateFileStore(path, FakeClock())
     start = await first_store.begin_run()
-    assert not start.clean_start
+    assert not start.is_clean_start
     await first_store.record_clean_stop()
     second_start = await StateFileStore(path, FakeClock()).begin_run()
-    assert second_start.clean_start
+    assert second_start.is_clean_start
     assert second_start.epoch == start.epoch
-    assert not (await StateFileStore(path, FakeClock()).begin_run()).clean_start
+    assert not (await StateFileStore(path, FakeClock()).begin_run()).is_clean_start

@@ -16,11 +16,11 @@ import pytest
 from dnslb.election.kubernetes.api_codec import KubernetesObject, ObjectKind
 from dnslb.election.kubernetes.configmap_codec import (
     ADDITIONS_KEY,
-    STATE,
+    JSON_KEY,
     decode_configmap,
     encode_configmap,
 )
-from dnslb.election.raft.consensus.log import COMMAND
+from dnslb.election.raft.consensus.log import COMMAND_TYPE
 from dnslb.election.raft.storage.sqlite_store import SqliteStore
 from dnslb.election.raft.storage.state_machine import ReplicatedStateMachine
 from dnslb.election.singleton import StateFileStore
@@ -82,7 +82,7 @@ def test_raft_directory_of_an_earlier_release_opens(release: str, tmp_path: Path
     assert stored_member.snapshot is not None
     machine.load(stored_member.snapshot.state)
     for entry in stored_member.entries:
-        if entry.position > stored_member.snapshot.index and entry.command[:1] == COMMAND:
+        if entry.position > stored_member.snapshot.index and entry.command[:1] == COMMAND_TYPE:
             machine.apply(entry.position, entry.command[2:])
     check(machine.state, release)
 
@@ -103,7 +103,7 @@ def test_a_config_map_opens_and_older_instances_can_read_what_is_written(release
     )
     encoded_data = dict(encode_configmap(new_contents, "it"))
     assert decode_configmap(config_map(encoded_data), "it", "dns") == new_contents
-    assert json.loads(encoded_data[STATE])["format"] == 1
+    assert json.loads(encoded_data[JSON_KEY])["format"] == 1
     # An older instance writes the keys that it knows.
     del encoded_data[ADDITIONS_KEY]
     assert (

@@ -76,7 +76,7 @@ class ImmediateThread:
 
 
 class NoCertificates(TrustStore):
-    async def prepare(self) -> None:
+    async def reload_cas(self) -> None:
         await trio.lowlevel.checkpoint()
 
 
@@ -129,7 +129,7 @@ class Checks:
         server = server_at(address)
         state = self._truth.state_for(self._agent, server)
         passes = check_result(monitor.protocol, state)
-        check.result = result.SUCCESS if passes else _FAILURES.get(state)
+        check.result = result.PASS_RESULT if passes else _FAILURES.get(state)
         delay_s = (
             math.inf
             if check.result is None
@@ -139,7 +139,7 @@ class Checks:
         return delay_s
 
     async def _check_target(self, check: _Check, monitor: Monitor) -> None:
-        target = await self._targets.find(monitor)
+        target = await self._targets.lookup(monitor)
         if isinstance(target, CheckResult):
             check.result, check.due_at = target, trio.current_time()
         else:

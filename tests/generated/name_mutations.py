@@ -31,7 +31,9 @@ SCENARIO = Scenario(
 )
 
 MUTATIONS = {
-    "all namespaces are merged": Mutation(f"{_ADMISSION_MODULE}._is_of", lambda *_: True, "rival"),
+    "all namespaces are merged": Mutation(
+        f"{_ADMISSION_MODULE}._belongs_to", lambda *_: True, "rival"
+    ),
     "max-names is ignored": Mutation(
         f"{_ADMISSION_MODULE}._within_limits", lambda table, stored, wanted, *_: wanted, "foreign"
     ),

@@ -174,7 +174,7 @@ class Simulation(trio.abc.HostnameResolver):
         )
         clock = FakeClock(wall_at=WALL_AT_START)
         reloader = Reloader(load, SystemdNotifier.from_environment())
-        instance = Instance(load(at_start=True), clock=clock, reload=reloader.perform)
+        instance = Instance(load(is_startup=True), clock=clock, reload=reloader.request_and_wait)
         process.instance = instance
         assert not instance.config.lb_errors, instance.config.lb_errors
 
@@ -250,7 +250,7 @@ def patched_io(simulation: Simulation, clock: trio.abc.Clock) -> Iterator[None]:
         "dnslb.providers.zonefile.reload.run_command": simulation.run_reload_command,
         "dnslb.providers.zonefile.checkzone._find_program": lambda program: None,
         "dnslb.sources.prober.prober.Prober": partial(
-            Prober, open_checks=checks, trust=io_doubles.NoCertificates(), concurrency=512
+            Prober, open_backend=checks, trust=io_doubles.NoCertificates(), concurrency=512
         ),
     }
     random.seed(source.random())

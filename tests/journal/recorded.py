@@ -69,9 +69,9 @@ class RecordingController:
                 self._guard, self.guard_mono = state.checkpoint.guard, now.mono
         actions = self._controller.step(event, now)
         if self.is_lost:
-            self._encoder.skip(event, now, actions)
+            self._encoder.track_state(event, now, actions)
         else:
-            self._write(*self._encoder.lines(event, now, actions))
+            self._write(*self._encoder.encode(event, now, actions))
         return actions
 
     def deadline(self) -> float | None:
@@ -95,7 +95,7 @@ def restart_sim(
     to it yet.
     """
     new_sim = ControllerSim(sim.settings, records=sim.records, state=sim.state, markers=sim.markers)
-    new_sim.now = sim.now.later(downtime_s)
+    new_sim.now = sim.now.advanced_by(downtime_s)
     guard_age_s = new_sim.now.mono - sim.controller.guard_mono
     return record(new_sim, directory, run).start(guard_age_s=guard_age_s, **options)
 

@@ -90,7 +90,7 @@ def test_availability_covers_the_time_in_which_a_member_did_not_run(cluster) -> 
     now_wall = cluster.leader.now.wall
 
     def failed_endpoint_row(*members: str) -> dict:
-        result = trio.run(cluster.queries_of(*members).availability, 0.0, now_wall)
+        result = trio.run(cluster.queries_of(*members).query_availability, 0.0, now_wall)
         assert ("could not query" in result.missing) == (len(members) == 1)
         return next(row for row in result.value if row["address"] == FAILED_ADDRESS)
 
@@ -111,13 +111,13 @@ def test_history_response_reports_start_of_coverage(cluster) -> None:
     queries, began_wall = cluster.queries_of("m3", "m1"), cluster.start_wall
     now_wall = cluster.leader.now.wall
     for query in (
-        partial(queries.availability, now_wall=now_wall),
-        partial(queries.changes, live_changes=()),
-        partial(queries.events, live_events=()),
+        partial(queries.query_availability, now_wall=now_wall),
+        partial(queries.query_changes, live_changes=()),
+        partial(queries.query_events, live_events=()),
     ):
         assert to_time(began_wall) in trio.run(query, began_wall - 3600).missing
         assert not trio.run(query, began_wall).missing
-    rows = trio.run(queries.availability, 0.0, now_wall).value
+    rows = trio.run(queries.query_availability, 0.0, now_wall).value
     assert rows[0]["covers_since"] == to_time(began_wall)
 
 
@@ -126,7 +126,7 @@ def test_unreadable_response_from_older_release_names_the_member(cluster) -> Non
         return MemberResponses({"m1": b'[{"id":"a"}]\n'}, {})
 
     result = trio.run(
-        HistoryQueries(JournalArchive(cluster.directory / "m2"), query_peers).changes,
+        HistoryQueries(JournalArchive(cluster.directory / "m2"), query_peers).query_changes,
         cluster.start_wall,
     )
     assert result.value
@@ -137,7 +137,7 @@ def test_changes_of_unreachable_leader_are_known_from_another_member(cluster) ->
     """m3 is new."""
 
     def changes(*members: str) -> list[tuple[str, ...]]:
-        result = trio.run(cluster.queries_of(*members).changes, 0.0)
+        result = trio.run(cluster.queries_of(*members).query_changes, 0.0)
         return [(*entry["before"], "to", *entry["after"]) for entry in result.value]
 
     assert changes("m3", "m2") == changes("m2")
@@ -146,7 +146,7 @@ def test_changes_of_unreachable_leader_are_known_from_another_member(cluster) ->
 
 def test_events_of_all_members_are_merged_without_duplicates(cluster) -> None:
     def events(*members: str) -> list[LogEntry]:
-        return trio.run(cluster.queries_of(*members).events, 0.0, ()).value
+        return trio.run(cluster.queries_of(*members).query_events, 0.0, ()).value
 
     local_events, all_events = events("m2"), events("m2", "m1")
     assert [entry.at_wall for entry in all_events] == sorted(entry.at_wall for entry in all_events)
@@ -249,7 +249,7 @@ def test_history_includes_changes_another_member_cached_from_leader(cluster) -> 
         return MemberResponses({"m2": response}, {"m1": "it does not answer"})
 
     result = trio.run(
-        HistoryQueries(JournalArchive(cluster.directory / "m3"), query_peers).changes, 0.0
+        HistoryQueries(JournalArchive(cluster.directory / "m3"), query_peers).query_changes, 0.0
     )
     ids = {entry["id"] for entry in result.value}
     assert "done" in ids

@@ -51,7 +51,7 @@ def start_sim(directory, previous_sim: ControllerSim | None = None) -> Controlle
     sim = ControllerSim(settings(balancer(NAME, *HEALTHY_ADDRESSES)))
     if previous_sim is not None:
         sim.now, sim.state, sim.records = (
-            previous_sim.now.later(600),
+            previous_sim.now.advanced_by(600),
             previous_sim.state,
             previous_sim.records,
         )
@@ -217,8 +217,10 @@ def test_follower_knows_leader_changes_without_leader_journal(tmp_path) -> None:
         )
     ]
 
-    local_changes = trio.run(HistoryQueries(JournalArchive(tmp_path / "m2")).changes, 0.0).value
-    all_changes = trio.run(queries_of(tmp_path, "m2", "m1").changes, 0.0).value
+    local_changes = trio.run(
+        HistoryQueries(JournalArchive(tmp_path / "m2")).query_changes, 0.0
+    ).value
+    all_changes = trio.run(queries_of(tmp_path, "m2", "m1").query_changes, 0.0).value
     assert [change["after"] for change in local_changes] == [
         change["after"] for change in all_changes
     ]
@@ -228,7 +230,7 @@ def test_follower_knows_leader_changes_without_leader_journal(tmp_path) -> None:
     assert all_changes[1]["reason"] == "withdraws 192.0.2.2: 2 of 3 addresses healthy"
 
     # It starts again with what it had stored, and hears the rest once more.
-    restarted_sim = ControllerSim(member, now=follower.now.later(5), state=states[-4])
+    restarted_sim = ControllerSim(member, now=follower.now.advanced_by(5), state=states[-4])
     record(restarted_sim, tmp_path / "m2", "again").start(lease=False)
     restarted_sim.feed(StateLoaded(states[-3], 0.0))
     restarted_sim.controller.record_entry(
@@ -236,7 +238,7 @@ def test_follower_knows_leader_changes_without_leader_journal(tmp_path) -> None:
     )
     restarted_sim.feed(StateLoaded(states[-1], 0.0))
     assert (
-        trio.run(HistoryQueries(JournalArchive(tmp_path / "m2")).changes, 0.0).value
+        trio.run(HistoryQueries(JournalArchive(tmp_path / "m2")).query_changes, 0.0).value
         == local_changes
     )
 
@@ -296,7 +298,7 @@ def test_a_change_that_is_no_longer_wanted_is_not_pending(tmp_path) -> None:
     sim.vote_all("up")
     sim.wait(10)
     assert JournalArchive(tmp_path).changes(0)[0].state == "superseded"
-    assert len(trio.run(HistoryQueries(JournalArchive(tmp_path)).changes, 0.0).value) == 1
+    assert len(trio.run(HistoryQueries(JournalArchive(tmp_path)).query_changes, 0.0).value) == 1
 
 
 def test_availability_counts_outages_and_only_the_time_in_which_dnslb_ran(tmp_path) -> None:
@@ -327,7 +329,7 @@ def test_outage_counts_once_until_endpoint_is_seen_up(tmp_path) -> None:
     sim.wait(50)
     stop_time = sim.now
     sim = ControllerSim(settings(balancer(NAME, *HEALTHY_ADDRESSES)))
-    sim.now = stop_time.later(3600)
+    sim.now = stop_time.advanced_by(3600)
     record(sim, tmp_path, "second").start()
     for vote, seconds in (("down", 30), ("unknown", 20), ("down", 50)):
         sim.vote_all({"192.0.2.2": vote})
@@ -354,9 +356,9 @@ def test_unreadable_journal_error_names_the_directory(tmp_path) -> None:
     directory.write_text("a file")
     queries = HistoryQueries(JournalArchive(directory))
     for query in (
-        queries.changes,
+        queries.query_changes,
         partial(queries.explain_at, NAME),
-        partial(queries.availability, 0.0),
+        partial(queries.query_availability, 0.0),
     ):
         with pytest.raises(HistoryUnavailable, match=f"cannot be read.*{directory}"):
             trio.run(query, 1.0)

@@ -13,7 +13,7 @@ from dnslb.journal import recorder
 from dnslb.journal.codec.line_format import HeaderLine, LogEntryLine, to_bytes
 from dnslb.journal.files import JournalFileWriter, list_journal_files
 from dnslb.journal.queries import JournalArchive
-from dnslb.journal.reader import all_files
+from dnslb.journal.reader import readable_files
 from dnslb.journal.recorder import JournalRecorder
 from dnslb.model.current_time import Now
 from dnslb.model.views.status import LogEntry
@@ -31,7 +31,7 @@ async def wait_for(condition) -> None:
 
 def make_recorder(directory, alerts) -> JournalRecorder:
     return JournalRecorder(
-        directory, 1 << 20, 1e9, instance="t1", version="1", clock=Clock(), alerts=alerts
+        directory, 1 << 20, 1e9, instance_id="t1", version="1", clock=Clock(), alerts=alerts
     )
 
 
@@ -60,7 +60,7 @@ async def test_unwritable_directory_raises_alert_and_is_retried(
     directory.write_text("a file is in the way")
     journal = make_recorder(directory, alerts)
     clock = Clock()
-    journal.record(
+    journal.record_step(
         SettingsChanged(settings(balancer("www.example.org", "192.0.2.1"))), clock.now(), []
     )
     nursery.start_soon(journal.run)
@@ -103,14 +103,14 @@ async def test_wall_clock_jump_starts_new_file(tmp_path, nursery, jump_s) -> Non
     """Queries use the new time, and the jump must not count as uptime or downtime."""
     clock = AdjustedClock()
     journal = JournalRecorder(
-        tmp_path, 1 << 20, 1e9, instance="t1", version="1", clock=clock, alerts=AlertRecorder()
+        tmp_path, 1 << 20, 1e9, instance_id="t1", version="1", clock=clock, alerts=AlertRecorder()
     )
     nursery.start_soon(journal.run)
     journal.record_log_entry(LogEntry(1.0, "notice", "before", {}))
     await wait_for(lambda: messages(journal.archive))
     clock.ahead_s = jump_s
-    await wait_for(lambda: len(all_files(tmp_path)) == 2)
-    (first_header, second_header) = (file.header for file in all_files(tmp_path))
+    await wait_for(lambda: len(readable_files(tmp_path)) == 2)
+    (first_header, second_header) = (file.header for file in readable_files(tmp_path))
     assert first_header.jumped_s == 0
     assert second_header.jumped_s == pytest.approx(jump_s, abs=1)
     journal.archive.status_at(clock.now().wall)
@@ -125,7 +125,7 @@ async def test_clock_years_ahead_after_boot_does_not_prune_files(tmp_path, nurse
     clock = AdjustedClock()
     clock.ahead_s = 1e9
     journal = JournalRecorder(
-        tmp_path, 1 << 20, 1.0, instance="t1", version="1", clock=clock, alerts=AlertRecorder()
+        tmp_path, 1 << 20, 1.0, instance_id="t1", version="1", clock=clock, alerts=AlertRecorder()
     )
     nursery.start_soon(journal.run)
     journal.record_log_entry(LogEntry(1.0, "notice", "ahead", {}))
@@ -134,7 +134,7 @@ async def test_clock_years_ahead_after_boot_does_not_prune_files(tmp_path, nurse
         clock.ahead_s += jump_s
         # The last line may be written just after the clock was set.
         os.utime(list_journal_files(tmp_path)[-1], (clock.now().wall, clock.now().wall))
-        await wait_for(lambda count=count: len(all_files(tmp_path)) == count - 2)
+        await wait_for(lambda count=count: len(readable_files(tmp_path)) == count - 2)
         assert len(list_journal_files(tmp_path)) == count
 
 

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 import pytest
 
-from dnslb.config.tables.table_keys import ENDPOINT_KEYS, GUARD_KEYS, KEYS
+from dnslb.config.tables.table_keys import ALL_LB_KEYS, ENDPOINT_KEYS, GUARD_KEYS
 from dnslb.model.fingerprint import fingerprint
 from tests.model.release_digests.compute import DIGESTS_DIR, compute_digests
 from tests.tidy import ROOT
@@ -39,7 +39,7 @@ def test_golden_configurations_use_every_released_setting() -> None:
     # Cloudflare account.
     unreleased_keys = {"client-crt", "client-key", "proxied"}
     words = {word for path in DIGESTS_DIR.glob("*.toml") for word in path.read_text().split()}
-    assert {*KEYS, *ENDPOINT_KEYS, *GUARD_KEYS} - words == unreleased_keys
+    assert {*ALL_LB_KEYS, *ENDPOINT_KEYS, *GUARD_KEYS} - words == unreleased_keys
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ import ssl
 import trio
 import trio.testing
 
-from dnslb.net.listeners import PeerIdentity, read_peer
+from dnslb.net.listeners import PeerIdentity, read_peer_identity
 from dnslb.net.tls import describe_early_disconnect, describe_handshake_error
 
 HOST = "dns-a.example.org"
@@ -26,7 +26,7 @@ async def run_handshake(
         nonlocal peer
         try:
             await server_stream.do_handshake()
-            peer = read_peer(server_stream)
+            peer = read_peer_identity(server_stream)
             await server_stream.send_all(b"answer")
         except trio.BrokenResourceError as error:
             errors["server"] = describe_handshake_error(error)

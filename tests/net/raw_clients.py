@@ -93,7 +93,7 @@ class HttpServerHarness:
             case "/flood":
                 return Response(200, self._flood(), "application/octet-stream")
             case "/events":
-                return Response.events(self._events(request), heartbeat_s=5)
+                return Response.event_stream(self._events(request), heartbeat_s=5)
             case "/three":
                 return Response(200, self._three_chunks(), "text/plain")
             case "/raises-in-stream":
@@ -110,7 +110,7 @@ class HttpServerHarness:
     async def _events(self, request: ServerRequest) -> AsyncIterator[bytes]:
         try:
             yield b"data: first\n\n"
-            await request.closing.wait()
+            await request.stop_event.wait()
             yield b"data: bye\n\n"
         finally:
             self.cleanups.append("events")

@@ -99,7 +99,7 @@ async def reported_stalls(*waits: tuple[float, float, float]) -> list[float]:
     """
     stalls: list[float] = []
     now_s = 0.0
-    detector = StallDetector(stalls.append, limit_s=0.1, period_s=60, read_s=lambda: now_s)
+    detector = StallDetector(stalls.append, limit_s=0.1, period_s=60, read_clock_s=lambda: now_s)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(detector.run)
         await wait_all_tasks_blocked()

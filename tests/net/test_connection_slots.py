@@ -34,7 +34,7 @@ async def test_connection_flood_evicts_only_its_own_sender() -> None:
         await clients.connect("m", "x", "x", "x", "x", "x")
         assert clients.evicted_names == ["x1", "x2"]
         assert len(slots) == 4
-        slots.clear()
+        slots.cancel_all()
 
 
 async def test_full_pool_evicts_oldest_slot_of_peer_with_most_slots() -> None:
@@ -45,7 +45,7 @@ async def test_full_pool_evicts_oldest_slot_of_peer_with_most_slots() -> None:
         assert clients.evicted_names == ["x1"]
         await clients.connect("z")
         assert clients.evicted_names == ["x1", "z4"]
-        slots.clear()
+        slots.cancel_all()
         await trio.testing.wait_all_tasks_blocked()
         assert len(slots) == 0
 

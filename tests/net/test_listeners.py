@@ -18,9 +18,9 @@ from dnslb.net.listeners import (
     ListenError,
     bound_port,
     join_address,
-    open_tcp,
-    open_unix,
-    read_peer,
+    open_tcp_listeners,
+    open_unix_listener,
+    read_peer_identity,
     split_address,
 )
 
@@ -56,31 +56,31 @@ def test_address_without_valid_port_is_rejected(text: str) -> None:
 
 
 async def test_empty_host_listens_on_all_addresses() -> None:
-    tcp_listeners = await open_tcp(0, "")
+    tcp_listeners = await open_tcp_listeners(0, "")
     assert "0.0.0.0" in {listener.socket.getsockname()[0] for listener in tcp_listeners}
     for listener in tcp_listeners:
         await listener.aclose()
 
 
 async def test_loopback_is_the_default() -> None:
-    (listener,) = await open_tcp(0)
+    (listener,) = await open_tcp_listeners(0)
     async with listener:
         assert listener.socket.getsockname()[0] == "127.0.0.1"
         assert listener.socket.getsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR)
         client = await trio.open_tcp_stream("127.0.0.1", bound_port(listener))
         async with client, await listener.accept() as server_stream:
             address = client.socket.getsockname()
-            assert read_peer(server_stream).address == address
-            assert str(read_peer(server_stream)) == f"127.0.0.1:{address[1]}"
-            assert read_peer(server_stream).limit_key == "127.0.0.1"
+            assert read_peer_identity(server_stream).address == address
+            assert str(read_peer_identity(server_stream)) == f"127.0.0.1:{address[1]}"
+            assert read_peer_identity(server_stream).limit_key == "127.0.0.1"
 
 
 async def test_port_in_use_error_names_the_address() -> None:
-    (listener,) = await open_tcp(0)
+    (listener,) = await open_tcp_listeners(0)
     async with listener:
         port = bound_port(listener)
         with pytest.raises(ListenError, match=rf"127\.0\.0\.1:{port}: the port is already") as e:
-            await open_tcp(port)
+            await open_tcp_listeners(port)
         assert e.value.in_use
 
 
@@ -96,7 +96,7 @@ async def test_port_in_use_error_names_the_address() -> None:
 async def test_non_local_or_unresolvable_address_is_rejected(host: str, sentence: str) -> None:
     trio.socket.set_custom_hostname_resolver(_Resolver())
     with pytest.raises(ListenError, match=sentence) as exc_info:
-        await open_tcp(0, host)
+        await open_tcp_listeners(0, host)
     assert not exc_info.value.in_use
 
 
@@ -125,7 +125,7 @@ class _Resolver(trio.abc.HostnameResolver):
 
 async def test_host_with_two_addresses_listens_on_same_port() -> None:
     trio.socket.set_custom_hostname_resolver(_Resolver("127.0.0.1", "127.0.0.2"))
-    listeners = await open_tcp(0, "both.example")
+    listeners = await open_tcp_listeners(0, "both.example")
     assert len({bound_port(listener) for listener in listeners}) == 1
     assert len(listeners) == 2
     for listener in listeners:
@@ -134,18 +134,18 @@ async def test_host_with_two_addresses_listens_on_same_port() -> None:
 
 async def test_an_address_that_this_machine_lacks_is_left_out() -> None:
     trio.socket.set_custom_hostname_resolver(_Resolver("2001:db8::77", "127.0.0.1"))
-    (listener,) = await open_tcp(0, "both.example")
+    (listener,) = await open_tcp_listeners(0, "both.example")
     assert listener.socket.getsockname()[0] == "127.0.0.1"
     await listener.aclose()
 
 
 async def test_bind_failure_on_one_address_closes_the_other_listener() -> None:
-    (blocker,) = await open_tcp(0, "127.0.0.2")
+    (blocker,) = await open_tcp_listeners(0, "127.0.0.2")
     port = bound_port(blocker)
     trio.socket.set_custom_hostname_resolver(_Resolver("127.0.0.1", "127.0.0.2"))
     with pytest.raises(ListenError, match=f"both.example:{port}"):
-        await open_tcp(port, "both.example")
-    (new_listener,) = await open_tcp(port, "127.0.0.1")
+        await open_tcp_listeners(port, "both.example")
+    (new_listener,) = await open_tcp_listeners(port, "127.0.0.1")
     await new_listener.aclose()
     await blocker.aclose()
 
@@ -165,15 +165,17 @@ def mode(path: Path) -> int:
 
 async def test_a_unix_socket_is_private(tmp_path: Path) -> None:
     path = tmp_path / "run" / "dnslb" / "a.sock"
-    listener = await open_unix(path)
+    listener = await open_unix_listener(path)
     assert (mode(path.parent), mode(path)) == (0o700, 0o600)
     client = await trio.open_unix_socket(str(path))
     async with client, await listener.accept() as server_stream:
-        credentials = read_peer(server_stream).credentials
+        credentials = read_peer_identity(server_stream).credentials
         assert credentials is not None
         assert (credentials.pid, credentials.uid) == (os.getpid(), os.getuid())
-        assert str(read_peer(server_stream)) == f"process {os.getpid()} of user {os.getuid()}"
-        assert read_peer(server_stream).limit_key == os.getuid()
+        assert (
+            str(read_peer_identity(server_stream)) == f"process {os.getpid()} of user {os.getuid()}"
+        )
+        assert read_peer_identity(server_stream).limit_key == os.getuid()
     await listener.aclose()
     await listener.aclose()
     assert list(path.parent.iterdir()) == []
@@ -191,7 +193,7 @@ async def test_unix_socket_is_private_from_creation(
         real_chmod(path, new_mode)
 
     monkeypatch.setattr(Path, "chmod", chmod)
-    listener = await open_unix(tmp_path / "a.sock", group=os.getgid())
+    listener = await open_unix_listener(tmp_path / "a.sock", group=os.getgid())
     assert modes == [0o600]
     await listener.aclose()
 
@@ -205,7 +207,7 @@ async def test_group_option_grants_access_to_socket_and_directory(
     gid = os.getgid()
     group: str | int = grp.getgrgid(gid).gr_name if by_name else gid
     path = tmp_path / "dnslb" / "a.sock"
-    listener = await open_unix(path, group=group)
+    listener = await open_unix_listener(path, group=group)
     assert (mode(path.parent), mode(path)) == (0o750, 0o660)
     assert (path.parent.stat().st_gid, path.lstat().st_gid) == (gid, gid)
     await listener.aclose()
@@ -216,30 +218,30 @@ async def test_group_configured_later_gets_access_to_existing_directory(tmp_path
         return stat.S_IMODE(path.stat().st_mode)
 
     path = tmp_path / "new" / "a.sock"
-    await (await open_unix(path)).aclose()
+    await (await open_unix_listener(path)).aclose()
     assert mode_of(path.parent) == 0o700
-    listener = await open_unix(path, group=os.getgid())
+    listener = await open_unix_listener(path, group=os.getgid())
     assert (mode_of(path.parent), mode_of(path)) == (0o750, 0o660)
     await listener.aclose()
     home = tmp_path / "home"
     home.mkdir(0o700)
     (home / "letter").touch()
-    await (await open_unix(home / "a.sock", group=os.getgid())).aclose()
+    await (await open_unix_listener(home / "a.sock", group=os.getgid())).aclose()
     assert mode_of(home) == 0o700, "it is not ours alone"
 
 
 async def test_unknown_group_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(ListenError, match="unknown group 'no-such-group'"):
-        await open_unix(tmp_path / "a.sock", group="no-such-group")
-    listener = await open_unix(tmp_path / "a.sock", group=str(os.getgid()))
+        await open_unix_listener(tmp_path / "a.sock", group="no-such-group")
+    listener = await open_unix_listener(tmp_path / "a.sock", group=str(os.getgid()))
     await listener.aclose()
 
 
 async def test_socket_in_use_is_not_replaced(tmp_path: Path) -> None:
     path = tmp_path / "a.sock"
-    listener = await open_unix(path)
+    listener = await open_unix_listener(path)
     with pytest.raises(ListenError, match="another process is using it") as exc_info:
-        await open_unix(path)
+        await open_unix_listener(path)
     assert exc_info.value.in_use
     await (await trio.open_unix_socket(str(path))).aclose()
     await listener.aclose()
@@ -247,7 +249,7 @@ async def test_socket_in_use_is_not_replaced(tmp_path: Path) -> None:
 
 async def test_socket_with_full_backlog_is_not_replaced(tmp_path: Path) -> None:
     path = tmp_path / "a.sock"
-    listener = await open_unix(path, backlog=1)
+    listener = await open_unix_listener(path, backlog=1)
     queued_clients = []
     while True:
         client = socket.socket(socket.AF_UNIX)
@@ -258,7 +260,7 @@ async def test_socket_with_full_backlog_is_not_replaced(tmp_path: Path) -> None:
         except BlockingIOError:
             break
     with pytest.raises(ListenError, match="another process is using it"):
-        await open_unix(path)
+        await open_unix_listener(path)
     for client in queued_clients:
         client.close()
     await listener.aclose()
@@ -269,7 +271,7 @@ async def test_stale_socket_is_replaced(tmp_path: Path) -> None:
     with socket.socket(socket.AF_UNIX) as stale_socket:
         stale_socket.bind(str(path))
         stale_socket.listen()
-    listener = await open_unix(path)
+    listener = await open_unix_listener(path)
     await (await trio.open_unix_socket(str(path))).aclose()
     await listener.aclose()
     assert not path.exists()
@@ -283,7 +285,7 @@ async def test_only_one_concurrent_listener_replaces_stale_socket(tmp_path: Path
 
     async def start() -> None:
         try:
-            winners.append(await open_unix(path))
+            winners.append(await open_unix_listener(path))
         except ListenError as error:
             losers.append(error)
 
@@ -302,13 +304,13 @@ async def test_waits_for_directory_lock_held_by_another_process(
     fcntl.flock(lock_fd, fcntl.LOCK_EX)
     try:
         with pytest.raises(ListenError, match="holds a lock"):
-            await open_unix(tmp_path / "a.sock")
+            await open_unix_listener(tmp_path / "a.sock")
         assert trio.current_time() == listeners.LOCK_WAIT_S
         async with trio.open_nursery() as nursery:
 
             @nursery.start_soon
             async def finish() -> None:
-                listener = await open_unix(tmp_path / "a.sock")
+                listener = await open_unix_listener(tmp_path / "a.sock")
                 await listener.aclose()
 
             await wait_all_tasks_blocked()
@@ -321,13 +323,13 @@ async def test_regular_file_at_socket_path_is_not_replaced(tmp_path: Path) -> No
     path = tmp_path / "a.sock"
     path.write_text("precious")
     with pytest.raises(ListenError, match="is not a socket"):
-        await open_unix(path)
+        await open_unix_listener(path)
     assert path.read_text() == "precious"
 
 
 async def test_close_does_not_unlink_file_that_replaced_the_socket(tmp_path: Path) -> None:
     path = tmp_path / "a.sock"
-    listener = await open_unix(path)
+    listener = await open_unix_listener(path)
     path.rename(tmp_path / "moved.sock")
     path.write_text("another's")
     await listener.aclose()
@@ -335,7 +337,7 @@ async def test_close_does_not_unlink_file_that_replaced_the_socket(tmp_path: Pat
 
 
 async def test_closing_while_cancelled_unlinks(tmp_path: Path) -> None:
-    listener = await open_unix(tmp_path / "a.sock")
+    listener = await open_unix_listener(tmp_path / "a.sock")
     with trio.CancelScope() as scope:
         scope.cancel()
         await listener.aclose()
@@ -344,16 +346,16 @@ async def test_closing_while_cancelled_unlinks(tmp_path: Path) -> None:
 
 async def test_overlong_socket_path_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(ListenError, match="longer than 107 bytes"):
-        await open_unix(tmp_path / ("x" * 108))
+        await open_unix_listener(tmp_path / ("x" * 108))
 
 
 async def test_world_writable_directory_without_sticky_bit_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "open").mkdir()
     (tmp_path / "open").chmod(0o777)
     with pytest.raises(ListenError, match="is world-writable"):
-        await open_unix(tmp_path / "open" / "a.sock")
+        await open_unix_listener(tmp_path / "open" / "a.sock")
     (tmp_path / "open").chmod(0o1777)
-    listener = await open_unix(tmp_path / "open" / "a.sock")
+    listener = await open_unix_listener(tmp_path / "open" / "a.sock")
     await listener.aclose()
 
 
@@ -366,12 +368,12 @@ async def test_directory_owned_by_another_user_is_rejected(
         owner = 12345
     monkeypatch.setattr(os, "geteuid", lambda: owner + 1)
     with pytest.raises(ListenError, match=f"belongs to user {owner}"):
-        await open_unix(tmp_path / "a.sock")
+        await open_unix_listener(tmp_path / "a.sock")
 
 
 async def test_socket_path_below_regular_file_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     with pytest.raises(ListenError, match="is not a directory"):
-        await open_unix(tmp_path / "file" / "a.sock")
+        await open_unix_listener(tmp_path / "file" / "a.sock")
     with pytest.raises(ListenError, match="cannot listen on"):
-        await open_unix(tmp_path / "file" / "below" / "a.sock")
+        await open_unix_listener(tmp_path / "file" / "below" / "a.sock")

@@ -33,5 +33,5 @@ def test_certificate_determines_owner_regardless_of_source_address() -> None:
     first_peer, second_peer = (
         PeerIdentity((host, 1), certificate=alice) for host in ("192.0.2.1", "192.0.2.2")
     )
-    assert first_peer.owner == second_peer.owner != first_peer.limit_key
-    assert PeerIdentity(("192.0.2.1", 9)).owner == "192.0.2.1"
+    assert first_peer.owner_key == second_peer.owner_key != first_peer.limit_key
+    assert PeerIdentity(("192.0.2.1", 9)).owner_key == "192.0.2.1"

@@ -32,12 +32,12 @@ def test_corrupt_pem_error_names_the_line(content: bytes, damage: str | None) ->
 
 def test_missing_newline_between_blocks_is_accepted_if_allowed() -> None:
     assert (
-        describe_broken_block(CERTIFICATE_PEM.strip() + CERTIFICATE_PEM, one_line_is_enough=True)
+        describe_broken_block(CERTIFICATE_PEM.strip() + CERTIFICATE_PEM, allow_inline_begin=True)
         is None
     )
     assert (
         describe_broken_block(
-            CERTIFICATE_PEM.strip() + CERTIFICATE_PEM[:30], one_line_is_enough=True
+            CERTIFICATE_PEM.strip() + CERTIFICATE_PEM[:30], allow_inline_begin=True
         )
         is not None
     )

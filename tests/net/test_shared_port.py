@@ -15,14 +15,16 @@ import trio.testing
 from trio.testing import MockClock
 
 from dnslb.net.http.server_connection import RejectionReason
-from dnslb.net.listeners import PeerIdentity, bound_port, open_tcp
+from dnslb.net.listeners import PeerIdentity, bound_port, open_tcp_listeners
 from dnslb.net.shared_port import PortLimits, SharedPort
 from dnslb.net.tls import TlsFiles, client_context, describe_handshake_error, server_context
 from tests.net.certificates import PAST_DATE, Authority
 from tests.net.handshake import HOST
 from tests.net.raw_clients import GET_CLOSE, HttpServerHarness, MemoryStream, read_all
 
-SMALL_LIMITS = PortLimits(handshake_s=5, first_byte_s=7, undecided_max=4, undecided_per_peer_max=2)
+SMALL_LIMITS = PortLimits(
+    handshake_timeout_s=5, first_byte_timeout_s=7, undecided_max=4, undecided_per_peer_max=2
+)
 PEER_1 = PeerIdentity(address=("192.0.2.1", 1))
 PEER_2 = PeerIdentity(address=("192.0.2.2", 1))
 FRAME = b"\x00\x00\x00\x05hello"
@@ -43,7 +45,7 @@ class Port:
         self.shared_port = SharedPort(
             serve_http=self.httpd.server.serve_stream,
             serve_other=self.echo,
-            tls=None if context is None else lambda: context,
+            get_tls_context=None if context is None else lambda: context,
             limits=self.limits,
             on_refused=lambda *refusal: self.refusals.append(refusal),
         )
@@ -91,7 +93,7 @@ async def test_single_byte_is_enough_to_select_protocol(autojump_clock: MockCloc
         http_stream, frame_stream = port.connect(nursery), port.connect(nursery)
         await http_stream.send_all(GET_CLOSE[:1])
         await frame_stream.send_all(FRAME[:1])
-        await trio.sleep(SMALL_LIMITS.first_byte_s - 1)
+        await trio.sleep(SMALL_LIMITS.first_byte_timeout_s - 1)
         assert port.shared_port.undecided_count == 0
         # From here on each is under the limits of its own server.
         await trio.sleep(2)
@@ -128,7 +130,7 @@ async def test_connection_without_data_times_out(autojump_clock: MockClock) -> N
     port = Port()
     async with trio.open_nursery() as nursery:
         assert await read_all(port.connect(nursery)) == b""
-    assert trio.current_time() == SMALL_LIMITS.first_byte_s
+    assert trio.current_time() == SMALL_LIMITS.first_byte_timeout_s
     assert port.refusals == [
         (RejectionReason.HEADER_TIMEOUT, PEER_1, "the client connected but sent no data")
     ]
@@ -202,7 +204,7 @@ def test_other_protocol_first_byte_must_differ_from_http(first_byte: bytes) -> N
 
 # -------------------------------------------------------------------------------- real sockets
 
-LONG_TIMEOUT_LIMITS = PortLimits(handshake_s=3600, first_byte_s=3600)
+LONG_TIMEOUT_LIMITS = PortLimits(handshake_timeout_s=3600, first_byte_timeout_s=3600)
 
 
 @pytest.fixture(scope="module")
@@ -217,7 +219,7 @@ def context(authority: Authority) -> ssl.SSLContext:
 
 @asynccontextmanager
 async def running_port(port: Port) -> AsyncIterator[int]:
-    listeners = await open_tcp(0)
+    listeners = await open_tcp_listeners(0)
     async with trio.open_nursery() as nursery:
         await nursery.start(port.shared_port.serve, listeners)
         yield bound_port(listeners[0])
@@ -313,7 +315,7 @@ async def test_incomplete_tls_handshake_times_out(
         await slow_stream.send_all(b"\x16\x03\x01\x02\x00\x01")
         assert await read_all(idle_stream) == b""
         assert await read_all(slow_stream) == b""
-    assert trio.current_time() == SMALL_LIMITS.handshake_s
+    assert trio.current_time() == SMALL_LIMITS.handshake_timeout_s
     assert port.kinds == [RejectionReason.HANDSHAKE_TIMEOUT] * 2
 
 
@@ -356,7 +358,7 @@ async def test_client_that_sends_nothing_after_handshake_times_out(
         await stream.do_handshake()
         with contextlib.suppress(trio.BrokenResourceError):
             assert await stream.receive_some() == b""
-    assert trio.current_time() == SMALL_LIMITS.first_byte_s
+    assert trio.current_time() == SMALL_LIMITS.first_byte_timeout_s
     assert port.kinds == [RejectionReason.HEADER_TIMEOUT]
 
 

@@ -177,9 +177,9 @@ def test_empty_default_trust_store_falls_back_to_system_bundle(
     for name in ("SSL_CERT_FILE", "SSL_CERT_DIR", "CURL_CA_BUNDLE"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setattr(tls, "trusts_any_ca", lambda context: False)
-    monkeypatch.setattr(tls, "_SYSTEM_BUNDLES", ())
+    monkeypatch.setattr(tls, "_SYSTEM_CA_BUNDLES", ())
     count_before = trusted_ca_count()
-    monkeypatch.setattr(tls, "_SYSTEM_BUNDLES", ("/none", str(server_files.ca)))
+    monkeypatch.setattr(tls, "_SYSTEM_CA_BUNDLES", ("/none", str(server_files.ca)))
     assert trusted_ca_count() == count_before + 1
 
 
@@ -400,7 +400,7 @@ MEMBER_NAMES = CertificateNames(
 
 def test_certificate_with_matching_instance_id_is_accepted_as_member() -> None:
     assert MEMBER_NAMES.member_ids == {"fra-1"}
-    assert MEMBER_NAMES.why_not_member("fra-1") is None
+    assert MEMBER_NAMES.member_problem("fra-1") is None
 
 
 @pytest.mark.parametrize(
@@ -429,4 +429,4 @@ def test_certificate_with_matching_instance_id_is_accepted_as_member() -> None:
 def test_non_member_certificate_is_rejected_with_reason(
     names: CertificateNames, instance_id: str, reason: str
 ) -> None:
-    assert names.why_not_member(instance_id) == reason
+    assert names.member_problem(instance_id) == reason

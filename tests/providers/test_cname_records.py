@@ -108,7 +108,7 @@ async def test_powerdns_record_written_to_the_database_beside_a_cname(
     tmp_path: Path, rtype: str, content: str, disabled: bool, cause: str | None
 ) -> None:
     server = start_pdns(tmp_path, "dnsupdate=yes")
-    rfc2136_provider = Rfc2136Provider(("127.0.0.1", server.port), None, "tests", ownership=False)
+    rfc2136_provider = Rfc2136Provider(("127.0.0.1", server.port), None, "tests", uses_marker=False)
     try:
         backend = PowerDnsHarness(server)
         await backend.edit(KEY, cname(TARGET_A))

@@ -114,7 +114,7 @@ def file_config(server: Named, home: Path, *extra_flags: str) -> Config:
 async def check_provider(config: Config, clock: Clock) -> list[ProviderFinding]:
     findings: list[ProviderFinding] = []
     await ReadOnlyProviderCheck(
-        config, make_provider_bundle(config, clock, beside=True), findings.append
+        config, make_provider_bundle(config, clock, may_share_state=True), findings.append
     ).run()
     return [finding for finding in findings if finding.level != "ok"]
 
@@ -135,13 +135,13 @@ async def test_zone_file_is_blocked_unless_named_serves_the_test_record(
     expected = "zone reloading was not tested" if command else "no file-reload-command is set"
     assert expected in notice.sentence
 
-    bundle = make_provider_bundle(config, clock, beside=True)
+    bundle = make_provider_bundle(config, clock, may_share_state=True)
     provider = bundle.provider
-    assert isinstance(bundle.unwrapped, features.Background)
-    assert isinstance(bundle.unwrapped, features.Watcher)
+    assert isinstance(bundle.raw_provider, features.Background)
+    assert isinstance(bundle.raw_provider, features.Watcher)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(bundle.unwrapped.run, AlertRecorder())
-        nursery.start_soon(bundle.unwrapped.watch, listener)
+        nursery.start_soon(bundle.raw_provider.run, AlertRecorder())
+        nursery.start_soon(bundle.raw_provider.watch, listener)
         while not (reading := await provider.read(ZONE, NAMES)).needs_test_write:
             await listener.wait_for_change()
         (rrset,) = reading.rrsets.values()

@@ -165,7 +165,7 @@ class ScenarioRunner:
         self.sim.wait(remaining_s)
 
     def do_stall(self, seconds: str) -> None:
-        self.sim.now = self.sim.now.later(float(seconds))
+        self.sim.now = self.sim.now.advanced_by(float(seconds))
         self.sim.feed(LoopStalled(float(seconds)))
 
     def do_edit(self, name: str, rtype: str, *values: str) -> None:
@@ -220,7 +220,7 @@ class ScenarioRunner:
         status_json = status_message(INSTANCE_INFO, status, SINGLETON_CLUSTER, self.sim.now)
         entries = [*status_json["attention"], *map(change_message, open_changes)]
         lines = [
-            AlertListLine([*map(AlertLine.of, status.attention)]),
+            AlertListLine([*map(AlertLine.from_alert, status.attention)]),
             *map(DnsChangeLine, open_changes),
         ]
         return [text.decode() for text in (*map(to_json, entries), *map(to_bytes, lines))]

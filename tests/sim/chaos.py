@@ -149,7 +149,7 @@ class FaultInjector:
     def change(self, member: RaftMember) -> None:
         old = member.configuration
         node_id = self.rng.choice(list(self.cluster.nodes))
-        entry = old.find(node_id)
+        entry = old.member(node_id)
         if entry is None:
             suffrage = self.rng.choice(["voter", "voter", "nonvoter"])
             new = old.with_member(self.cluster.entry(node_id, suffrage))
@@ -318,7 +318,7 @@ class FaultInjector:
 
     def _snapshot(self) -> None:
         node_id = self._pick_victim()
-        self.cluster.event(node_id, lambda member, now: member.snapshot(now))
+        self.cluster.event(node_id, lambda member, now: member.take_snapshot(now))
 
     def _fill_disk(self) -> None:
         self.cluster.nodes[self._pick_victim()].store.is_full = True
@@ -347,7 +347,7 @@ class FaultInjector:
                 if self.cluster.nodes[leader.id].member is not leader:
                     break
                 desired_entry = self.cluster.entry(node_id, "voter")
-                current_entry = leader.configuration.find(node_id)
+                current_entry = leader.configuration.member(node_id)
                 if current_entry is None:
                     self.change_to(leader, leader.configuration.with_member(desired_entry))
                 elif current_entry.incarnation != desired_entry.incarnation:

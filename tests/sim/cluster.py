@@ -284,7 +284,7 @@ class Cluster:
         self.event(node.id, lambda member, now: member.tick(now))
         if node.member is None:
             return
-        local_delay_s = min(max(member.deadline() - node.now(self.true_s).mono, 0.0), 0.2)
+        local_delay_s = min(max(member.next_tick() - node.now(self.true_s).mono, 0.0), 0.2)
         self.call_later(
             local_delay_s / node.clock_rate + TICK_DELAY_S + self.rng.random() * 0.005,
             lambda: self._schedule_tick(node, start_count),
@@ -345,10 +345,10 @@ class Cluster:
         return AcceptedRun(member.log.incarnation, member.log.run)
 
     def _notify_connected(self, node_id: str, peer: str, run: AcceptedRun) -> None:
-        self.event(node_id, lambda member, now: member.connected(peer, now, run=run))
+        self.event(node_id, lambda member, now: member.on_connected(peer, now, run=run))
 
     def _notify_disconnected(self, node_id: str, peer: str) -> None:
-        self.event(node_id, lambda member, now: member.disconnected(peer, now))
+        self.event(node_id, lambda member, now: member.on_disconnected(peer, now))
 
     def _connect_missing(self) -> None:
         """Reconnect members as soon as possible, and eventually close streams across a
@@ -375,7 +375,7 @@ class Cluster:
         member_a, member_b = self.nodes[a].member, self.nodes[b].member
         if member_a is None or member_b is None:
             return False
-        if member_a.configuration.find(b) is None and member_b.configuration.find(a) is None:
+        if member_a.configuration.member(b) is None and member_b.configuration.member(a) is None:
             return False
         identity_a, identity_b = self._identity(member_a), self._identity(member_b)
         refusals = (
@@ -419,7 +419,7 @@ class Cluster:
             log.hard_state.cluster_id,
             1,
             member.configuration,
-            leads=member.role == "leader",
+            is_leader=member.role == "leader",
         )
 
     def wipe(self, node_id: str) -> None:

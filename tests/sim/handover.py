@@ -109,7 +109,7 @@ class Member:
             is_ready=lambda: name not in sim.not_ready,
             alerts=self.alerts,
             record_event=lambda kind, message: sim.log_entries.append(message),
-            wanted_config=self._desired_config,
+            get_wanted_config=self._desired_config,
         )
         self.handover = Handover(self, context)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dns.message
 import dns.name
 
-from dnslb.net.dns.wire import DnsRequest, DnsResponse, parse_response, query
+from dnslb.net.dns.wire import DnsRequest, DnsResponse, encode_query, parse_response
 from dnslb.verify.dns_query import Question
 
 
@@ -13,7 +13,9 @@ def response(
     dns_question: Question, *records: str, rcode: str = "NOERROR", aa: bool = True
 ) -> DnsResponse:
     """Build the response of a server with these records."""
-    request = DnsRequest(query(dns_question.name, dns_question.rtype, 7, dns_question.rclass))
+    request = DnsRequest(
+        encode_query(dns_question.name, dns_question.rtype, 7, dns_question.rclass)
+    )
     question = dns.message.from_wire(request.wire).question[0].to_text()
     text = f"id 7\nopcode QUERY\nrcode {rcode}\nflags QR {'AA' if aa else ''}\n;QUESTION\n"
     text += f"{question}\n;ANSWER\n" + "\n".join(records) + "\n"

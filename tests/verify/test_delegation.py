@@ -83,7 +83,7 @@ def hierarchy(nursery: trio.Nursery) -> FakeDelegation:
         FakeClock(),
         query=delegation.ask,
         name_servers=delegation.name_servers,
-        addresses=delegation.addresses,
+        look_up_addresses=delegation.addresses,
     )
     nursery.start_soon(checker.run)
     return delegation

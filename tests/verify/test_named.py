@@ -112,7 +112,7 @@ async def test_name_servers_and_addresses_are_discovered_from_primary(
     finder = ServerFinder(
         DnsQueryClient(),
         get_primary=lambda: primary.address,
-        addresses=no_addresses,
+        look_up_addresses=no_addresses,
         port=primary.port,
     )
     verifier = LiveVerifier(nursery, finder)
@@ -131,7 +131,7 @@ async def test_zone_without_known_name_servers_is_unverified(
     finder = ServerFinder(
         DnsQueryClient(),
         get_primary=lambda: primary.address,
-        addresses=no_addresses,
+        look_up_addresses=no_addresses,
         name_servers=no_addresses,
     )
     verifier = LiveVerifier(nursery, finder)

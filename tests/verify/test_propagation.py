@@ -138,7 +138,7 @@ async def test_a_cname_to_the_same_addresses_is_not_what_was_applied(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     verification = start_verifier(NS1)
-    verification.servers.records[NS1][key()] = Records(NEW, 60, alias="elsewhere.example.net")
+    verification.servers.records[NS1][key()] = Records(NEW, 60, cname="elsewhere.example.net")
     verification.expect()
     await trio.sleep(5)
     assert verification.verified_keys == []

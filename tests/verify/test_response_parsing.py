@@ -53,7 +53,7 @@ def test_cname_is_reported_as_alias() -> None:
     result = parse_answer(
         f"{NAME}. 60 IN CNAME other.example.net.", "other.example.net. 60 IN A 1.2.3.4"
     )
-    assert result == Records((), 60, alias="other.example.net")
+    assert result == Records((), 60, cname="other.example.net")
     assert str(result) == "returns a CNAME to other.example.net"
 
 

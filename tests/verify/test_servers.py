@@ -70,7 +70,10 @@ ADDRESSES = Resolver(ns1_example_org=("10.0.0.1", "fd00::1"), ns2_example_net=("
 async def test_configured_servers_replace_ns_records() -> None:
     servers = (("10.0.0.53", 53), ("ns1.example.org", 54))
     finder = ServerFinder(
-        DnsQueryClient(), configured_servers=servers, name_servers=NS_RESOLVER, addresses=ADDRESSES
+        DnsQueryClient(),
+        configured_servers=servers,
+        name_servers=NS_RESOLVER,
+        look_up_addresses=ADDRESSES,
     )
     assert await finder.find("example.org") == ZoneServers(
         (
@@ -82,7 +85,7 @@ async def test_configured_servers_replace_ns_records() -> None:
 
 
 async def test_each_name_server_address_is_a_separate_server() -> None:
-    finder = ServerFinder(DnsQueryClient(), name_servers=NS_RESOLVER, addresses=ADDRESSES)
+    finder = ServerFinder(DnsQueryClient(), name_servers=NS_RESOLVER, look_up_addresses=ADDRESSES)
     assert await finder.find("example.org") == ZoneServers(
         (
             NameServer("10.0.0.1", 53, "ns1.example.org"),
@@ -102,7 +105,7 @@ async def test_primary_is_queried_first_and_the_resolver_for_the_rest() -> None:
     )
     names = Resolver()
     finder = ServerFinder(
-        primary, get_primary=lambda: PRIMARY, name_servers=names, addresses=ADDRESSES
+        primary, get_primary=lambda: PRIMARY, name_servers=names, look_up_addresses=ADDRESSES
     )
     assert await finder.find("example.org") == ZoneServers(
         (
@@ -116,7 +119,10 @@ async def test_primary_is_queried_first_and_the_resolver_for_the_rest() -> None:
 
 async def test_resolver_is_used_if_primary_returns_nothing() -> None:
     finder = ServerFinder(
-        FakePrimary({}), get_primary=lambda: PRIMARY, name_servers=NS_RESOLVER, addresses=ADDRESSES
+        FakePrimary({}),
+        get_primary=lambda: PRIMARY,
+        name_servers=NS_RESOLVER,
+        look_up_addresses=ADDRESSES,
     )
     assert len((await finder.find("example.org")).servers) == 3
 
@@ -129,21 +135,24 @@ async def test_provider_name_servers_are_used_with_fallback_to_resolver() -> Non
     resolver = Resolver(example_org=("ns1.example.org",))
     for provider, count in ((resolver, 2), (Resolver(), 3), (fail_lookup, 3)):
         finder = ServerFinder(
-            DnsQueryClient(), provider=provider, name_servers=NS_RESOLVER, addresses=ADDRESSES
+            DnsQueryClient(),
+            provider=provider,
+            name_servers=NS_RESOLVER,
+            look_up_addresses=ADDRESSES,
         )
         assert len((await finder.find("example.org")).servers) == count
 
 
 async def test_name_server_without_address_is_skipped_and_reported() -> None:
     addresses = Resolver(ns1_example_org=("10.0.0.1",))
-    finder = ServerFinder(DnsQueryClient(), name_servers=NS_RESOLVER, addresses=addresses)
+    finder = ServerFinder(DnsQueryClient(), name_servers=NS_RESOLVER, look_up_addresses=addresses)
     assert await finder.find("example.org") == ZoneServers(
         (NameServer("10.0.0.1", 53, "ns1.example.org"),), ("ns2.example.net has no address",)
     )
 
 
 async def test_discovery_fails_if_no_name_server_has_an_address() -> None:
-    finder = ServerFinder(DnsQueryClient(), name_servers=NS_RESOLVER, addresses=Resolver())
+    finder = ServerFinder(DnsQueryClient(), name_servers=NS_RESOLVER, look_up_addresses=Resolver())
     with pytest.raises(
         NameServersUnknown, match=r"^ns1.example.org has no address; ns2.example.net has no"
     ):
@@ -152,20 +161,20 @@ async def test_discovery_fails_if_no_name_server_has_an_address() -> None:
 
 async def test_failed_host_lookup_is_not_treated_as_no_address() -> None:
     addresses = Resolver("ns2.example.net", ns1_example_org=("10.0.0.1",))
-    finder = ServerFinder(DnsQueryClient(), name_servers=NS_RESOLVER, addresses=addresses)
+    finder = ServerFinder(DnsQueryClient(), name_servers=NS_RESOLVER, look_up_addresses=addresses)
     with pytest.raises(NameServersUnknown, match=r"^ns2.example.net could not be looked up"):
         await finder.find("example.org")
 
 
 async def test_discovery_fails_for_undelegated_zone() -> None:
-    finder = ServerFinder(DnsQueryClient(), name_servers=Resolver(), addresses=ADDRESSES)
+    finder = ServerFinder(DnsQueryClient(), name_servers=Resolver(), look_up_addresses=ADDRESSES)
     with pytest.raises(NameServersUnknown, match=r"^no name servers are known for example.org"):
         await finder.find("example.org")
 
 
 async def test_address_under_two_names_is_queried_once() -> None:
     resolver = Resolver(ns1_example_org=("10.0.0.1",), ns2_example_net=("10.0.0.1",))
-    finder = ServerFinder(DnsQueryClient(), name_servers=NS_RESOLVER, addresses=resolver)
+    finder = ServerFinder(DnsQueryClient(), name_servers=NS_RESOLVER, look_up_addresses=resolver)
     assert len((await finder.find("example.org")).servers) == 1
 
 
@@ -174,7 +183,7 @@ async def test_there_is_a_limit_to_the_servers_of_a_zone() -> None:
         ns1_example_org=tuple(f"10.0.0.{i}" for i in range(1, 40)), ns2_example_net=()
     )
     result = await ServerFinder(
-        DnsQueryClient(), name_servers=NS_RESOLVER, addresses=resolver
+        DnsQueryClient(), name_servers=NS_RESOLVER, look_up_addresses=resolver
     ).find("example.org")
     assert len(result.servers) == SERVERS_MAX
     assert (
@@ -235,7 +244,7 @@ def guessing_finder(
     provider: Resolver, addresses: Resolver, version: str = "9.18.33"
 ) -> ServerFinder:
     return ServerFinder(
-        LocalServer(version), provider=provider, addresses=addresses, auto_detect=True
+        LocalServer(version), provider=provider, look_up_addresses=addresses, auto_detect=True
     )
 
 
@@ -282,7 +291,7 @@ async def test_unresolvable_hosts_and_documentation_addresses_are_skipped() -> N
 async def test_documentation_addresses_are_queried_only_if_configured() -> None:
     addresses = Resolver(ns1_example_org=("192.0.2.53",), ns2_example_net=("10.0.0.2",))
     result = await ServerFinder(
-        DnsQueryClient(), name_servers=NS_RESOLVER, addresses=addresses
+        DnsQueryClient(), name_servers=NS_RESOLVER, look_up_addresses=addresses
     ).find("example.org")
     assert result.servers == (NameServer("10.0.0.2", 53, "ns2.example.net"),)
     servers = (("192.0.2.53", 53),)

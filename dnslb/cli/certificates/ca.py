@@ -60,35 +60,35 @@ class CertificateRequest:
     role: Role
     hosts: tuple[str, ...] = ()
     """The host names and IP addresses at which the subject accepts connections."""
-    days: int | None = None
+    valid_days: int | None = None
     """The lifetime in days. None means `DAYS`, capped at the CA's own expiry."""
 
 
-def create_ca(directory: Path, days: int, wall_s: float) -> CertificateFiles:
+def create_ca(directory: Path, lifetime_days: int, wall_s: float) -> CertificateFiles:
     """Create a CA in ``directory``, and the directory if needed.
 
     Raises `DnslbError` if it already has a CA or cannot be written.
     """
-    files = _files(directory, "ca", _expiry(wall_s, days))
+    files = _certificate_files(directory, "ca", _expiry_time(wall_s, lifetime_days))
     _refuse_to_overwrite(files, "to create another CA, choose another directory with --dir")
     key = ec.generate_private_key(ec.SECP256R1())
     serial = x509.random_serial_number()
     # CA names must be unique, so that two CAs can be trusted in one bundle.
     name = _common_name(f"dnslb CA {serial:x}"[:17])
-    skid = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
+    subject_key_id = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
     certificate = (
         _certificate_builder(name, name, serial, wall_s, files.expires_at)
         .public_key(key.public_key())
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(_key_usage(signs_certificates=True), critical=True)
-        .add_extension(skid, critical=False)
+        .add_extension(subject_key_id, critical=False)
         .sign(key, hashes.SHA256())
     )
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     except OSError as error:
         raise LocalError(f"cannot create {directory}: {error.strerror}") from error
-    _write_pair(files, _to_pem(certificate, key, files.expires_at))
+    _write_key_pair(files, _to_pem(certificate, key, files.expires_at))
     return files
 
 
@@ -101,15 +101,15 @@ class CertificateAuthority:
     def __init__(self, directory: Path, wall_s: float) -> None:
         self._directory = directory
         self._wall_s = wall_s
-        cert, key = directory / "ca.crt", directory / "ca.key"
-        if not exists(cert) and not exists(key):
+        cert, key_path = directory / "ca.crt", directory / "ca.key"
+        if not exists(cert) and not exists(key_path):
             raise DnslbError(
                 f"there is no CA in {directory}: create one with dnslb pki init --dir {directory}"
             )
         self._certificate = _load_certificate(cert)
-        self._key = _load_key(key)
+        self._key = _load_key(key_path)
         if self._key.public_key() != self._certificate.public_key():
-            raise DnslbError(f"the private key {key} does not match the CA certificate {cert}")
+            raise DnslbError(f"the private key {key_path} does not match the CA certificate {cert}")
         if not _is_ca(self._certificate):
             raise DnslbError(f"{cert} is not a CA certificate")
         self._expires_at = self._certificate.not_valid_after_utc
@@ -120,7 +120,7 @@ class CertificateAuthority:
             )
 
     @property
-    def certificate(self) -> bytes:
+    def certificate_pem(self) -> bytes:
         """The CA's certificate in PEM format."""
         return self._certificate.public_bytes(serialization.Encoding.PEM)
 
@@ -129,21 +129,21 @@ class CertificateAuthority:
 
         Raises `DnslbError` if either file exists.
         """
-        files = _files(self._directory, request.name, self._expiry_for(request))
+        files = _certificate_files(self._directory, request.name, self._expiry_for(request))
         _refuse_to_overwrite(
             files,
             "to renew the certificate, move the old certificate and key away; to issue a "
             "separate certificate, choose another name",
         )
-        _write_pair(files, self.issue_in_memory(request))
+        _write_key_pair(files, self.issue_in_memory(request))
         return files
 
     def _expiry_for(self, request: CertificateRequest) -> datetime:
-        expires_at = _expiry(self._wall_s, request.days or CERT_DAYS)
+        expires_at = _expiry_time(self._wall_s, request.valid_days or CERT_DAYS)
         if expires_at > self._expires_at:
-            if request.days is not None:
+            if request.valid_days is not None:
                 raise DnslbError(
-                    f"--days {request.days} exceeds the lifetime of the CA, which expires on "
+                    f"--days {request.valid_days} exceeds the lifetime of the CA, which expires on "
                     f"{self._expires_at:%Y-%m-%d}"
                 )
             expires_at = self._expires_at
@@ -171,7 +171,7 @@ class CertificateAuthority:
             .add_extension(
                 x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False
             )
-            .add_extension(_authority_key(self._certificate), critical=False)
+            .add_extension(_authority_key_id(self._certificate), critical=False)
         )
         return _to_pem(builder.sign(self._key, hashes.SHA256()), key, expiry)
 
@@ -201,8 +201,8 @@ def _certificate_builder(
     )
 
 
-def _expiry(wall_s: float, days: int) -> datetime:
-    return datetime.fromtimestamp(int(wall_s), UTC) + timedelta(days=days)
+def _expiry_time(wall_s: float, lifetime_days: int) -> datetime:
+    return datetime.fromtimestamp(int(wall_s), UTC) + timedelta(days=lifetime_days)
 
 
 def _common_name(text: str) -> x509.Name:
@@ -210,16 +210,16 @@ def _common_name(text: str) -> x509.Name:
 
 
 def _subject_alt_names(request: CertificateRequest) -> list[x509.GeneralName]:
-    names: list[x509.GeneralName] = []
+    alt_names: list[x509.GeneralName] = []
     for host in dict.fromkeys(request.hosts):
         try:
-            names.append(x509.IPAddress(ip_address(host)))
+            alt_names.append(x509.IPAddress(ip_address(host)))
         except ValueError:
-            names.append(x509.DNSName(host))
-    names.append(x509.UniformResourceIdentifier(ROLE_PREFIX + request.role))
+            alt_names.append(x509.DNSName(host))
+    alt_names.append(x509.UniformResourceIdentifier(ROLE_PREFIX + request.role))
     if request.role == "member":
-        names.append(x509.UniformResourceIdentifier(INSTANCE_PREFIX + request.name))
-    return names
+        alt_names.append(x509.UniformResourceIdentifier(INSTANCE_PREFIX + request.name))
+    return alt_names
 
 
 def _extended_key_usages(role: Role) -> list[x509.ObjectIdentifier]:
@@ -243,12 +243,12 @@ def _key_usage(*, signs_certificates: bool) -> x509.KeyUsage:
     )
 
 
-def _authority_key(issuer: x509.Certificate) -> x509.AuthorityKeyIdentifier:
+def _authority_key_id(issuer: x509.Certificate) -> x509.AuthorityKeyIdentifier:
     try:
-        skid = issuer.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
+        subject_key_id = issuer.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
     except x509.ExtensionNotFound:
-        skid = x509.SubjectKeyIdentifier.from_public_key(issuer.public_key())
-    return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(skid)
+        subject_key_id = x509.SubjectKeyIdentifier.from_public_key(issuer.public_key())
+    return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(subject_key_id)
 
 
 def _is_ca(certificate: x509.Certificate) -> bool:
@@ -262,7 +262,7 @@ def _is_ca(certificate: x509.Certificate) -> bool:
 # --------------------------------------------------------------------------------------- files
 
 
-def _files(directory: Path, stem: str, expires_at: datetime) -> CertificateFiles:
+def _certificate_files(directory: Path, stem: str, expires_at: datetime) -> CertificateFiles:
     return CertificateFiles(directory / f"{stem}.crt", directory / f"{stem}.key", expires_at)
 
 
@@ -314,18 +314,18 @@ def _to_pem(certificate: x509.Certificate, key: PrivateKey, expires_at: datetime
     return PemKeyPair(cert_bytes, key_bytes, expires_at)
 
 
-def _write_pair(files: CertificateFiles, pair: PemKeyPair) -> None:
-    create_files_exclusively(((files.key, pair.key, 0o600), (files.cert, pair.cert, 0o644)))
+def _write_key_pair(files: CertificateFiles, key_pair: PemKeyPair) -> None:
+    create_files_exclusively(((files.key, key_pair.key, 0o600), (files.cert, key_pair.cert, 0o644)))
 
 
-def create_files_exclusively(contents: Sequence[tuple[Path, bytes, int]]) -> None:
+def create_files_exclusively(file_specs: Sequence[tuple[Path, bytes, int]]) -> None:
     """Create all of the files, given as (path, content, mode), or none of them.
 
     Raises `LocalError` if one cannot be written or already exists.
     """
     created_paths: list[Path] = []
     try:
-        for path, content, mode in contents:
+        for path, content, mode in file_specs:
             flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
             with open(os.open(path, flags, mode), "wb") as file:
                 created_paths.append(path)

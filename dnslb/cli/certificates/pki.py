@@ -21,10 +21,10 @@ from dnslb.cli.framework.certificate_roles_lifetimes import CA_DAYS
 from dnslb.cli.framework.help_pages import PKI_INIT_PAGE, PKI_ISSUE_PAGE
 from dnslb.cli.framework.options import (
     DEFAULT_PKI_DIRECTORY,
-    HOSTS,
+    HOST_FLAG,
     PKI_DIRECTORY,
-    ROLE,
-    VALID_DAYS,
+    ROLE_FLAG,
+    VALID_DAYS_FLAG,
 )
 from dnslb.config.syntax.errors import describe_value, typo_hint
 from dnslb.config.syntax.flag_types import NAME, Flag
@@ -33,7 +33,7 @@ from dnslb.errors import DnslbError
 from dnslb.net.clock import wall_s
 
 _HOSTS_MAX = 64
-OPTIONS = (ROLE, HOSTS, PKI_DIRECTORY, VALID_DAYS)
+OPTIONS = (ROLE_FLAG, HOST_FLAG, PKI_DIRECTORY, VALID_DAYS_FLAG)
 USAGE = {"init": PKI_INIT_PAGE.usage, "issue": PKI_ISSUE_PAGE.usage}
 
 
@@ -60,12 +60,12 @@ def _init_ca(arguments: Arguments) -> None:
         raise DnslbError(
             f"pki init takes no name, {describe_value(arguments.args[0])}\nusage: {USAGE['init']}"
         )
-    issue_flags: tuple[Flag[Any], ...] = (HOSTS, ROLE)
+    issue_flags: tuple[Flag[Any], ...] = (HOST_FLAG, ROLE_FLAG)
     for option in issue_flags:
         if arguments[option]:
             raise DnslbError(f"pki init does not take --{option.name}\nusage: {USAGE['init']}")
     directory = arguments[PKI_DIRECTORY]
-    files = create_ca(directory, arguments[VALID_DAYS] or CA_DAYS, wall_s())
+    files = create_ca(directory, arguments[VALID_DAYS_FLAG] or CA_DAYS, wall_s())
     print(f"Created {files.cert}. Every member, agent and dnslbctl user needs a copy.")
     print(f"Keep {files.key} private: anyone who has it can issue member certificates.")
     print(f"This CA is valid until {files.expires_at:%Y-%m-%d}. Next, for each instance:")
@@ -84,9 +84,9 @@ def _issue_cert(arguments: Arguments) -> None:
 
 
 def _build_request(arguments: Arguments, name: str) -> CertificateRequest:
-    role = arguments[ROLE]
+    role = arguments[ROLE_FLAG]
     if role is None:
-        raise DnslbError(f"--role is missing: expected {ROLE.kind.expected}")
+        raise DnslbError(f"--role is missing: expected {ROLE_FLAG.kind.expected}")
     try:
         NAME.read(name)
     except ValueError:
@@ -95,7 +95,7 @@ def _build_request(arguments: Arguments, name: str) -> CertificateRequest:
         ) from None
     if name.lower() == "ca":
         raise DnslbError(f"the name {name!r} is reserved for the CA's own files; choose another")
-    hosts = tuple(host.rstrip(".") for host in arguments[HOSTS])
+    hosts = tuple(host.rstrip(".") for host in arguments[HOST_FLAG])
     if len(hosts) > _HOSTS_MAX:
         raise DnslbError(f"--host is given {len(hosts)} times; the limit is {_HOSTS_MAX}")
     if role == "member" and not hosts:
@@ -105,7 +105,7 @@ def _build_request(arguments: Arguments, name: str) -> CertificateRequest:
         )
     if role != "member" and hosts:
         raise DnslbError(f"--host is only for members; omit it for a certificate with role {role}")
-    return CertificateRequest(name, role, hosts, arguments[VALID_DAYS])
+    return CertificateRequest(name, role, hosts, arguments[VALID_DAYS_FLAG])
 
 
 def _next_steps(request: CertificateRequest, files: CertificateFiles, ca: Path) -> list[str]:

@@ -20,17 +20,17 @@ APEX_WARNING = (
 
 async def find_apexes(names: Sequence[str], resolver: SystemResolver | None = None) -> list[str]:
     """Return the names that are the apex of a zone, according to the resolver."""
-    lookups, limit, apexes = resolver or SystemResolver(), trio.Semaphore(PARALLEL_MAX), set[str]()
+    client, limit, apexes = resolver or SystemResolver(), trio.Semaphore(PARALLEL_MAX), set[str]()
 
-    async def look_up(name: str) -> None:
+    async def record_if_apex(name: str) -> None:
         # A failed lookup is no finding: the provider's readiness check refuses an apex anyway.
         with suppress(LookupFailed):
             async with limit:
-                if (await lookups.find_zone(name))[0] == name:
+                if (await client.find_zone(name))[0] == name:
                     apexes.add(name)
 
     with trio.move_on_after(LOOKUP_S_MAX):
         async with trio.open_nursery() as nursery:
             for name in names:
-                nursery.start_soon(look_up, name)
+                nursery.start_soon(record_if_apex, name)
     return [name for name in names if name in apexes]

@@ -40,7 +40,7 @@ class _Observation:
     """The last usable response."""
     sentence: str = "did not respond"
     """A description of the last response, worded to follow the server's name."""
-    took_s: float | None = None
+    delay_s: float | None = None
     """When the server returned the change; None if it has not."""
 
     @property
@@ -50,7 +50,7 @@ class _Observation:
         return not is_newer_serial(self.serial, self.serial_before)
 
     def to_json(self) -> dict[str, Any]:
-        return {"server": str(self.server), "seconds": self.took_s, "sentence": self.sentence}
+        return {"server": str(self.server), "seconds": self.delay_s, "sentence": self.sentence}
 
 
 @dataclass(slots=True, kw_only=True)
@@ -72,32 +72,32 @@ class CanaryServers:
     stale_servers: tuple[NameServer, ...] = ()
     """The servers that were last seen returning an address that had been removed."""
     _observations: tuple[_Observation, ...] = ()
-    _served_ttls: frozenset[tuple[NameServer, int]] = frozenset()
+    _reported_ttls: frozenset[tuple[NameServer, int]] = frozenset()
 
     async def record_serials(self) -> None:
         """Note each server's serial."""
 
         async def record_serial(observation: _Observation) -> None:
-            observation.serial_before = await self._serial(observation.server)
+            observation.serial_before = await self._query_serial(observation.server)
 
         self._observations = tuple(map(_Observation, self.servers))
         await self._for_each_server(record_serial)
         now_wall = self.clock.now().wall
-        if any(abs((item.serial_before or 0) - now_wall) < _DAY_S for item in self._observations):
+        if any(abs((entry.serial_before or 0) - now_wall) < _DAY_S for entry in self._observations):
             # A serial that is the Unix time rises once per second. The daemon writes no faster.
             await trio.sleep(1)
 
     async def verify_published(self, rrset: RRset, start_mono: float) -> list[dict[str, Any]]:
         """Compare the servers with the new test record, and return the results for JSON."""
-        laggards = await self._wait(rrset, start_mono, "returned the test record")
-        for laggard in laggards:
+        lagging_observations = await self._poll(rrset, start_mono, "returned the test record")
+        for laggard in lagging_observations:
             self.report(
                 "warning",
                 f"{laggard.server} did not return the test record within {self.timeout_s:g} s; it "
                 f"{laggard.sentence}. Check that it serves the data that dnslb writes. If it is a "
                 "secondary, check NOTIFY and zone transfers to it",
             )
-        if not self.servers and any(laggard.response for laggard in laggards):
+        if not self.servers and any(laggard.response for laggard in lagging_observations):
             self.report(
                 "error",
                 f"no name server returned the test record within {self.timeout_s:g} s "
@@ -112,24 +112,24 @@ class CanaryServers:
 
         ``rrset`` is what remains, or None if the record was deleted. Returns the results for JSON.
         """
-        what = f"the withdrawn address {address}" if rrset else "the deleted test record"
-        for one in await self._wait(rrset, start_mono, f"dropped {what}"):
-            self.stale_servers += (one.server,)
-            detail = f"{self.timeout_s:g} s after the change, it {one.sentence}"
-            if one.response is None:
-                self.report("warning", f"cannot tell whether {one.server} dropped {what}: {detail}")
-            elif rrset and address not in one.response.values:
-                self.report("error", f"{one.server} dropped more than {what}: {detail}")
-            elif peer := self._server_ahead_of(one):
+        noun = f"the withdrawn address {address}" if rrset else "the deleted test record"
+        for obs in await self._poll(rrset, start_mono, f"dropped {noun}"):
+            self.stale_servers += (obs.server,)
+            detail = f"{self.timeout_s:g} s after the change, it {obs.sentence}"
+            if obs.response is None:
+                self.report("warning", f"cannot tell whether {obs.server} dropped {noun}: {detail}")
+            elif rrset and address not in obs.response.values:
+                self.report("error", f"{obs.server} dropped more than {noun}: {detail}")
+            elif peer := self._server_ahead_of(obs):
                 self.report(
                     "warning",
-                    f"{one.server} lags behind {peer.server} (serial {one.serial} instead of "
+                    f"{obs.server} lags behind {peer.server} (serial {obs.serial} instead of "
                     f"{peer.serial}): {detail}. Check NOTIFY and zone transfers to it",
                 )
             else:
                 self.report(
                     "error",
-                    f"{one.server} did not drop {what}, so a failover would not reach its "
+                    f"{obs.server} did not drop {noun}, so a failover would not reach its "
                     f"clients: {detail}. Check that it replaces its records instead of adding to "
                     "them. If it is a secondary, check the primary's serial, NOTIFY and zone "
                     "transfers",
@@ -139,13 +139,13 @@ class CanaryServers:
     def _server_ahead_of(self, laggard: _Observation) -> _Observation | None:
         """Return a server that has the change in a newer zone version than ``laggard`` has."""
         for observation in self._observations:
-            if observation.took_s is None or observation.serial is None or laggard.serial is None:
+            if observation.delay_s is None or observation.serial is None or laggard.serial is None:
                 continue
             if is_newer_serial(observation.serial, laggard.serial):
                 return observation
         return None
 
-    async def _wait(self, rrset: RRset | None, start_mono: float, event: str) -> list[_Observation]:
+    async def _poll(self, rrset: RRset | None, start_mono: float, event: str) -> list[_Observation]:
         """Wait until the servers return ``rrset``, report those that do, and return the others."""
 
         async def poll_server(entry: _Observation) -> None:
@@ -154,28 +154,28 @@ class CanaryServers:
                 while not await self._has_change(entry, rrset, start_mono):
                     attempt += 1
                     await trio.sleep(POLL_BACKOFF.delay_s(attempt, 0.0))
-            if entry.took_s is not None:
-                self.report("ok", f"{entry.server} {event} after {format_ms(entry.took_s)}")
-                self._compare_ttl(entry, rrset)
+            if entry.delay_s is not None:
+                self.report("ok", f"{entry.server} {event} after {format_ms(entry.delay_s)}")
+                self._warn_on_ttl_mismatch(entry, rrset)
 
         await self._for_each_server(poll_server)
-        current = [entry for entry in self._observations if entry.took_s is not None]
-        self.servers = tuple(observation.server for observation in current)
-        if self.is_transferred and current and all(item.is_serial_unchanged for item in current):
+        updates = [entry for entry in self._observations if entry.delay_s is not None]
+        self.servers = tuple(observation.server for observation in updates)
+        if self.is_transferred and updates and all(entry.is_serial_unchanged for entry in updates):
             self.is_transferred = False  # One error is enough.
             self.report(
                 "error",
                 f"the serial of {self.zone} did not increase with this change (it is "
-                f"{current[0].serial} at {current[0].server}), so secondary servers would not get "
+                f"{updates[0].serial} at {updates[0].server}), so secondary servers would not get "
                 "a failover; make the primary increase it with every change",
             )
-        return [observation for observation in self._observations if observation.took_s is None]
+        return [observation for observation in self._observations if observation.delay_s is None]
 
     async def _has_change(
         self, observation: _Observation, rrset: RRset | None, start_mono: float
     ) -> bool:
         """Query a server once; return whether it has the change, and any new serial it needs."""
-        if observation.took_s is None:
+        if observation.delay_s is None:
             response = await self.client.query(
                 observation.server, Question(*self.key), RESPONSE_S_MAX
             )
@@ -186,11 +186,11 @@ class CanaryServers:
             if isinstance(response, Records):
                 observation.response = response
                 if await self._is_expected(observation.server, response, rrset):
-                    observation.took_s = self.clock.now().mono - start_mono
+                    observation.delay_s = self.clock.now().mono - start_mono
         if observation.serial_before is not None:
-            observation.serial = await self._serial(observation.server)
+            observation.serial = await self._query_serial(observation.server)
         # A server's cache may keep the SOA record for longer than the addresses.
-        return observation.took_s is not None and not (
+        return observation.delay_s is not None and not (
             self.is_transferred and observation.is_serial_unchanged
         )
 
@@ -202,19 +202,19 @@ class CanaryServers:
         wildcard = await self.client.query(server, Question(random_name, "A"), RESPONSE_S_MAX)
         return isinstance(wildcard, Records) and set(wildcard.values) == set(records.values)
 
-    def _compare_ttl(self, one: _Observation, rrset: RRset | None) -> None:
-        if rrset is None or one.response is None or one.response.ttl == rrset.ttl:
+    def _warn_on_ttl_mismatch(self, obs: _Observation, rrset: RRset | None) -> None:
+        if rrset is None or obs.response is None or obs.response.ttl == rrset.ttl:
             return
-        if (one.server, one.response.ttl) not in self._served_ttls:
-            self._served_ttls |= {(one.server, one.response.ttl)}
+        if (obs.server, obs.response.ttl) not in self._reported_ttls:
+            self._reported_ttls |= {(obs.server, obs.response.ttl)}
             self.report(
                 "warning",
-                f"{one.server} serves the test record with a TTL of {one.response.ttl} s, but the "
+                f"{obs.server} serves the test record with a TTL of {obs.response.ttl} s, but the "
                 f"provider reports {rrset.ttl} s. Clients use the served TTL, so check that it "
                 "equals your ttl setting",
             )
 
-    async def _serial(self, server: NameServer) -> int | None:
+    async def _query_serial(self, server: NameServer) -> int | None:
         question = Question(self.zone, "SOA")
         response = await self.client.exchange(server, question, RESPONSE_S_MAX)
         serial = response if isinstance(response, QueryFailure) else to_serial(question, response)

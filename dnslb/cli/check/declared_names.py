@@ -11,7 +11,7 @@ from dnslb.daemon import factory
 from dnslb.daemon.endpoints.name_capacity import ReleasedRRsets
 from dnslb.daemon.endpoints.name_reader import read_names_once
 from dnslb.model.balancers.discovered_names import discovered_loadbalancers
-from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigChoice
+from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigSelector
 
 
 def with_declared_names(config: Config) -> tuple[Config, list[str]]:
@@ -20,15 +20,15 @@ def with_declared_names(config: Config) -> tuple[Config, list[str]]:
     The stored state is not read, so a contested name goes to the oldest object.
     """
     settings = config.to_settings()
-    kubeconfigs = KubeconfigChoice(config.kubernetes.kubeconfig if config.kubernetes else None)
+    kubeconfigs = KubeconfigSelector(config.kubernetes.kubeconfig if config.kubernetes else None)
     released_names: ReleasedRRsets = {} if config.kubernetes else None
     reader = partial(read_names_once, settings, factory.make_resolver, kubeconfigs, released_names)
     declarations, problems = run_async(reader)
 
-    def expand_config(original: Config) -> Config:
-        lbs = discovered_loadbalancers(original.name_tables, declarations, settings.dns_names, {})
-        providers = tuple(map(expand_config, original.providers))
-        return replace(original, loadbalancers=(*original.loadbalancers, *lbs), providers=providers)
+    def expand_config(cfg: Config) -> Config:
+        lbs = discovered_loadbalancers(cfg.name_tables, declarations, settings.dns_names, {})
+        providers = tuple(map(expand_config, cfg.providers))
+        return replace(cfg, loadbalancers=(*cfg.loadbalancers, *lbs), providers=providers)
 
     warnings = [f"{p.sentence}; {p.step}" for p in problems if p.severity != "info"]
     return expand_config(config), warnings

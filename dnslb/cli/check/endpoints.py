@@ -12,17 +12,17 @@ import trio
 
 from dnslb.advice.check_failures import (
     cause_advice,
-    client_certificate_expiry,
+    client_cert_expiry_warning,
     describe_detection_failure,
     detection_failure_advice,
 )
 from dnslb.advice.response_origin import (
     PassingCheck,
+    checks_not_reaching_app,
     summarize_origins,
-    unreached_applications,
 )
 from dnslb.cli.check.http_diagnosis import accepted_response, diagnose, passing_check
-from dnslb.cli.check.shallow_check_warnings import service_notices
+from dnslb.cli.check.shallow_check_warnings import find_check_warnings
 from dnslb.model.balancers.auto_checks import (
     PAGE_S,
     DetectionResult,
@@ -71,20 +71,20 @@ class EndpointCheckSummary(NamedTuple):
     """The result of checking the endpoints once. Endpoints that share a check count as one."""
 
     failures: tuple[EndpointFailure, ...]
-    healthy: int
-    tried: int
-    total: int
+    n_up: int
+    n_run: int
+    total_count: int
     """The number of endpoints, excluding exec checks, which are never run here."""
-    origins: tuple[tuple[str, OriginNote, str], ...] = ()
+    origin_findings: tuple[tuple[str, OriginNote, str], ...] = ()
     """The checks that pass without reaching the application, each as (load balancer, kind of
     finding, message).
     """
     notices: tuple[EndpointFailure, ...] = ()
     """Warnings about TCP and service checks that pass, and about client certificates."""
-    connect_only: int = 0
+    n_connect_only: int = 0
     """The number of endpoints that accept a connection but fail their protocol's exchange.
 
-    They are not counted in ``healthy``.
+    They are not counted in ``n_up``.
     """
 
 
@@ -100,10 +100,10 @@ class _CheckJob(NamedTuple):
 def _check_jobs(loadbalancers: Iterable[LoadBalancer]) -> Iterator[_CheckJob]:
     seen_monitors: set[Monitor] = set()
     for lb in loadbalancers:
-        servers = frozenset(lb.visits.servers)
+        auto_endpoints = frozenset(lb.visits.servers)
         for e in lb.written_endpoints:
             monitor = e.monitor
-            if e in servers:
+            if e in auto_endpoints:
                 checks = detection_checks([e])
                 if path := lb.visits.options_path:
                     checks += tuple(options_endpoint(e, c.monitor.protocol, path) for c in checks)
@@ -151,12 +151,12 @@ class _NoConnectionReuse:
 
 async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> EndpointCheckSummary:
     """Check each endpoint once; above `ENDPOINTS_MAX`, check an evenly spaced sample."""
-    attempts = list(_check_jobs(loadbalancers))
-    sample = attempts[:: max(1, -(-len(attempts) // ENDPOINTS_MAX))]
-    listed = MonitorList.of(loadbalancers)
+    jobs = list(_check_jobs(loadbalancers))
+    sample = jobs[:: max(1, -(-len(jobs) // ENDPOINTS_MAX))]
+    registry = MonitorList.of(loadbalancers)
     results: dict[Monitor, CheckResult] = {}
     responses: dict[Monitor, http.HttpSuccess | None] = {}
-    advice: dict[Monitor, str] = {}
+    advice_by_monitor: dict[Monitor, str] = {}
     started: set[Monitor] = set()
     trust_store = http.TrustStore()
     pacer = RequestPacer()
@@ -165,7 +165,7 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
     async def run_check(name: str, monitor: Monitor, connections: _NoConnectionReuse) -> None:
         # An OPTIONS check is not in the monitor list until auto-detection has chosen it. It needs
         # no names, because they only matter for redirects, which it never follows.
-        names = () if is_options_check(monitor) else listed.names_of(listed.index_of[monitor])
+        names = () if is_options_check(monitor) else registry.names_of(registry.index_of[monitor])
         async with limiter:
             started.add(monitor)
             context = CheckContext(trust_store, names, connections)
@@ -173,66 +173,66 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
             result = results[monitor] = await check_once(monitor, context)
             if result.reason.may_be_rate_limit:
                 connections.pacer = pacer
-                pacer.note_failure(monitor, result.reason, mono_s())
-                paced = replace(monitor, timeout_s=min(monitor.timeout_s + 2 * WAIT_S_MAX, 60))
-                result = results[monitor] = await check_once(paced, context)
+                pacer.record_failure(monitor, result.reason, mono_s())
+                retry_spec = replace(monitor, timeout_s=min(monitor.timeout_s + 2 * WAIT_S_MAX, 60))
+                result = results[monitor] = await check_once(retry_spec, context)
             results[monitor] = await diagnose(monitor, result, trust_store)
             responses[monitor] = await accepted_response(monitor, result, context)
-            advice[monitor] = await _server_name_advice(name, monitor, result, context)
+            advice_by_monitor[monitor] = await _server_name_advice(name, monitor, result, context)
 
     with trio.move_on_after(CHECK_S_MAX):
-        monitors = {check.monitor: attempt.name for attempt in sample for check in attempt.checks}
-        if any(check_type_of(monitor).needs_trust for monitor in monitors):
-            await trust_store.prepare()
+        lb_names = {check.monitor: job.name for job in sample for check in job.checks}
+        if any(check_type_of(monitor).needs_trust for monitor in lb_names):
+            await trust_store.reload_cas()
         async with trio.open_nursery() as process_nursery:
             searcher = RegexSearcher(process_nursery)
             try:
                 async with trio.open_nursery() as nursery:
-                    for monitor, name in monitors.items():
+                    for monitor, name in lb_names.items():
                         nursery.start_soon(
                             run_check, name, monitor, _NoConnectionReuse(searcher, monitor)
                         )
             finally:
                 searcher.close()
-    completed = [a for a in sample if all(check.monitor in results for check in a.checks)]
-    failures = list(_collect_failures(completed, results, advice))
-    errors = [*(failure for failure, _ in failures), *_unfinished(sample, started - results.keys())]
-    explicit = {attempt.checks[0].monitor: attempt for attempt in completed if not attempt.is_auto}
-    notices = await service_notices({monitor: results[monitor] for monitor in explicit})
-    connect_only_count = sum(results[monitor].reason.kind == "connect-only" for monitor in explicit)
+    done_jobs = [a for a in sample if all(check.monitor in results for check in a.checks)]
+    failures = list(_collect_failures(done_jobs, results, advice_by_monitor))
+    errors = [*(failure for failure, _ in failures), *_timeouts(sample, started - results.keys())]
+    url_jobs = {job.checks[0].monitor: job for job in done_jobs if not job.is_auto}
+    notices = await find_check_warnings({monitor: results[monitor] for monitor in url_jobs})
+    connect_only_count = sum(results[monitor].reason.kind == "connect-only" for monitor in url_jobs)
     return EndpointCheckSummary(
         tuple(errors),
-        len(completed) - sum(n for _, n in failures) - connect_only_count,
-        len(completed),
-        len(attempts),
-        tuple(_origin_findings(completed, results, responses)),
+        len(done_jobs) - sum(n for _, n in failures) - connect_only_count,
+        len(done_jobs),
+        len(jobs),
+        tuple(_origin_findings(done_jobs, results, responses)),
         (
-            *(EndpointFailure(explicit[m].name, explicit[m].endpoint, text) for m, text in notices),
-            *_expiring_client_certificates(trust_store, monitors),
+            *(EndpointFailure(url_jobs[m].name, url_jobs[m].endpoint, text) for m, text in notices),
+            *_client_cert_expiry_warnings(trust_store, lb_names),
         ),
         connect_only_count,
     )
 
 
-def _expiring_client_certificates(
-    trust_store: http.TrustStore, names: dict[Monitor, str]
+def _client_cert_expiry_warnings(
+    trust_store: http.TrustStore, lb_names: dict[Monitor, str]
 ) -> Iterable[EndpointFailure]:
     """Return one warning for each client certificate that expires soon."""
     return {
-        client.path: EndpointFailure(
-            names[monitor], "", client_certificate_expiry(str(client.path), client.expires_wall)
+        cert.path: EndpointFailure(
+            lb_names[monitor], "", client_cert_expiry_warning(str(cert.path), cert.expires_wall)
         )
-        for monitor, client in trust_store.expiring_clients.items()
-        if monitor in names
+        for monitor, cert in trust_store.expiring_clients.items()
+        if monitor in lb_names
     }.values()
 
 
-def _unfinished(attempts: Iterable[_CheckJob], waiting: set[Monitor]) -> Iterator[EndpointFailure]:
+def _timeouts(jobs: Iterable[_CheckJob], monitors: set[Monitor]) -> Iterator[EndpointFailure]:
     """Yield a warning for each endpoint with a check that was still waiting at the time limit."""
-    sentence = f"did not respond within {CHECK_S_MAX:g} s, the time limit of dnslb check"
-    for attempt in attempts:
-        if any(check.monitor in waiting for check in attempt.checks):
-            yield EndpointFailure(attempt.name, attempt.endpoint, sentence)
+    message = f"did not respond within {CHECK_S_MAX:g} s, the time limit of dnslb check"
+    for job in jobs:
+        if any(check.monitor in monitors for check in job.checks):
+            yield EndpointFailure(job.name, job.endpoint, message)
 
 
 def _origin_findings(
@@ -244,10 +244,10 @@ def _origin_findings(
     as when a cache responds.
     """
     by_name: dict[str, list[_CheckJob]] = {}
-    for attempt in finished_attempts:
-        by_name.setdefault(attempt.name, []).append(attempt)
-    for name, attempts in by_name.items():
-        checks = _checks_in_effect(attempts, results)
+    for job in finished_attempts:
+        by_name.setdefault(job.name, []).append(job)
+    for name, jobs in by_name.items():
+        checks = _checks_in_effect(jobs, results)
         passing_checks: list[PassingCheck] = [
             passing_check(check, response)
             for check in checks
@@ -259,16 +259,14 @@ def _origin_findings(
             for check in checks
             if is_options_check(check.monitor) and responses.get(check.monitor) is None
         ]
-        for note, sentence in summarize_origins(unreached_applications(passing_checks)):
-            yield name, note, sentence
+        for note, message in summarize_origins(checks_not_reaching_app(passing_checks)):
+            yield name, note, message
 
 
-def _checks_in_effect(
-    attempts: list[_CheckJob], results: dict[Monitor, CheckResult]
-) -> list[Endpoint]:
+def _checks_in_effect(jobs: list[_CheckJob], results: dict[Monitor, CheckResult]) -> list[Endpoint]:
     """Return a load balancer's explicit checks, and those that auto-detection would select."""
-    checks = [check for attempt in attempts if not attempt.is_auto for check in attempt.checks]
-    auto_checks = [check for attempt in attempts if attempt.is_auto for check in attempt.checks]
+    checks = [check for job in jobs if not job.is_auto for check in job.checks]
+    auto_checks = [check for job in jobs if job.is_auto for check in job.checks]
     detections = [
         detection_result(check, results[check.monitor].failure)
         for check in auto_checks
@@ -285,36 +283,36 @@ def _checks_in_effect(
 
 
 def _collect_failures(
-    tried: Iterable[_CheckJob], results: dict[Monitor, CheckResult], name_advice: dict[Monitor, str]
+    jobs: Iterable[_CheckJob], results: dict[Monitor, CheckResult], name_advice: dict[Monitor, str]
 ) -> Iterator[tuple[EndpointFailure, int]]:
     """Yield each failure with the number of endpoints that it covers."""
-    attempts: dict[str, list[_CheckJob]] = {}
-    for entry in tried:
-        if entry.is_auto:
-            attempts.setdefault(entry.name, []).append(entry)
-        elif not (result := results[entry.checks[0].monitor]).healthy:
-            advice = name_advice.get(entry.checks[0].monitor, "")
+    auto_jobs_by_name: dict[str, list[_CheckJob]] = {}
+    for job in jobs:
+        if job.is_auto:
+            auto_jobs_by_name.setdefault(job.name, []).append(job)
+        elif not (result := results[job.checks[0].monitor]).healthy:
+            advice = name_advice.get(job.checks[0].monitor, "")
             if (cause := result.reason.cause) is not None:
                 advice = f"; {cause_advice(cause)}"
-            elif result.reason.status and not entry.checks[0].monitor.path:
+            elif result.reason.status and not job.checks[0].monitor.path:
                 advice = f"; dnslb requested {DEFAULT_PATH}, because the URL has no path"
-            is_open = result.reason.kind == "not-checked"
-            yield EndpointFailure(entry.name, entry.endpoint, result.message + advice, is_open), 1
-    for name, servers in attempts.items():
-        detections = {
-            server.endpoint: [
+            is_unsure = result.reason.kind == "not-checked"
+            yield EndpointFailure(job.name, job.endpoint, result.message + advice, is_unsure), 1
+    for name, auto_jobs in auto_jobs_by_name.items():
+        detections_by_address = {
+            job.endpoint: [
                 detection_result(check, results[check.monitor].failure)
-                for check in server.checks
+                for check in job.checks
                 if not is_options_check(check.monitor)
             ]
-            for server in servers
+            for job in auto_jobs
         }
-        failed_options = {
+        options_failures = {
             (monitor.host, monitor.protocol): f"OPTIONS {monitor.path}: {results[monitor].message}"
-            for monitor in (check.monitor for server in servers for check in server.checks)
+            for monitor in (check.monitor for job in auto_jobs for check in job.checks)
             if is_options_check(monitor) and not results[monitor].healthy
         }
-        yield from _auto_detection_failures(name, detections, failed_options)
+        yield from _auto_detection_failures(name, detections_by_address, options_failures)
 
 
 async def _server_name_advice(
@@ -324,8 +322,8 @@ async def _server_name_advice(
     if result.reason.kind != "certificate" or http.server_name(monitor) != monitor.host:
         return ""
     host = template_endpoint(plain_name(name), monitor.host).monitor.host_header
-    retry = await check_once(replace(monitor, host_header=host), context)
-    if not (retry.healthy or retry.reason.status):
+    retry_result = await check_once(replace(monitor, host_header=host), context)
+    if not (retry_result.healthy or retry_result.reason.status):
         return ""
     advice = f'set host-header = "{host}"'
     if monitor.port != HTTP_PORTS["https"]:
@@ -339,10 +337,10 @@ async def _server_name_advice(
 
 def _auto_detection_failures(
     name: str,
-    detections: dict[str, list[DetectionResult]],
-    failed_options: dict[tuple[str, Protocol], str],
+    detections_by_address: dict[str, list[DetectionResult]],
+    options_failures: dict[tuple[str, Protocol], str],
 ) -> Iterator[tuple[EndpointFailure, int]]:
-    results = [result for group in detections.values() for result in group]
+    results = [result for group in detections_by_address.values() for result in group]
     detected_check = detect_check(results)
     if detected_check is None or detected_check.protocol == "tcp":
         yield (
@@ -351,14 +349,14 @@ def _auto_detection_failures(
                 "",
                 f"{describe_detection_failure(name, results)}; {detection_failure_advice(results)}",
             ),
-            len(detections),
+            len(detections_by_address),
         )
         return
-    for address, address_results in detections.items():
+    for address, address_results in detections_by_address.items():
         for result in address_results:
             if result.protocol == detected_check.protocol and not result.is_working:
                 yield EndpointFailure(name, address, str(result)), 1
                 break
         else:
-            if failure := failed_options.get((address, detected_check.protocol)):
+            if failure := options_failures.get((address, detected_check.protocol)):
                 yield EndpointFailure(name, address, failure), 1

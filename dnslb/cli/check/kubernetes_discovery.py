@@ -11,8 +11,8 @@ from dnslb.api.text import plural
 from dnslb.config.tables.kubernetes_source import parse_url
 from dnslb.daemon.endpoints.kubernetes_discovery.watch import SourceWatch
 from dnslb.model.balancers.loadbalancer import KUBERNETES_ADDRESSES_MAX, LoadBalancer
-from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigChoice
-from dnslb.net.kubernetes.session import is_installed
+from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigSelector
+from dnslb.net.kubernetes.session import is_kubernetes_installed
 
 CONCURRENCY_MAX = 10
 
@@ -24,9 +24,9 @@ async def read_sources_once(
 
     A failure is not an error, since the daemon starts anyway, and may run with other credentials.
     """
-    if not is_installed():
+    if not is_kubernetes_installed():
         return {}, []  # `find_startup_problems` reports the missing package as an error.
-    kubeconfigs = KubeconfigChoice(kubeconfig)
+    kubeconfigs = KubeconfigSelector(kubeconfig)
     watches = {source: SourceWatch(parse_url(source), kubeconfigs) for source in sources}
     limiter = trio.CapacityLimiter(CONCURRENCY_MAX)
 
@@ -38,9 +38,9 @@ async def read_sources_once(
     async with trio.open_nursery() as nursery:
         for watch in watches.values():
             nursery.start_soon(read_source, watch)
-    summaries, warnings = {}, []
+    summary_by_source, warnings = {}, []
     for source, watch in watches.items():
-        count, used = len(watch.listing.rows), watch.effective_source
+        count, spec = len(watch.listing.rows), watch.effective_source
         problems = [watch.problem] if watch.problem else watch.warnings(watches)
         warnings += [f"{p.sentence}; {p.step}" for p in problems if p.severity != "info"]
         if count > KUBERNETES_ADDRESSES_MAX:
@@ -49,7 +49,7 @@ async def read_sources_once(
                 "so dnslb would use none of them; select fewer nodes"
             )
         parts = [plural(count, "endpoint")] if count else []
-        parts += [f"context {used.context} of {used.kubeconfig}"] if used.context else []
+        parts += [f"context {spec.context} of {spec.kubeconfig}"] if spec.context else []
         parts += [p.sentence.removeprefix(f"{source}: ") for p in problems if p.severity == "info"]
-        summaries[source] = "; ".join(parts)
-    return summaries, warnings
+        summary_by_source[source] = "; ".join(parts)
+    return summary_by_source, warnings

@@ -17,10 +17,10 @@ from dnslb.cli.check.provider_canary import CanaryTest
 from dnslb.cli.check.provider_readonly import ProviderFinding, ReadOnlyProviderCheck, ReportFinding
 from dnslb.cli.framework.arguments import parse_arguments
 from dnslb.cli.framework.provider_access import (
+    call_provider,
     load_command_config,
-    provider_configs,
     provider_configs_for,
-    with_provider,
+    require_providers,
 )
 from dnslb.config.config import Config
 from dnslb.config.syntax.arguments import requests_help
@@ -54,9 +54,9 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     arguments = parse_arguments(argv, (CANARY_FLAG, JSON_FLAG), USAGE)
     if arguments.args:
         raise DnslbError(f"unexpected argument {arguments.args[0]!r}\nusage: {USAGE}")
-    canary = arguments[CANARY_FLAG]
-    name = None if canary is None else _parse_canary_name(canary)
-    config = load_command_config(arguments.flags, environ)
+    canary_arg = arguments[CANARY_FLAG]
+    name = None if canary_arg is None else _parse_canary_name(canary_arg)
+    config = load_command_config(arguments.daemon_flags, environ)
     as_json = arguments[JSON_FLAG]
     findings: list[ProviderFinding] = []
 
@@ -67,33 +67,33 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
 
     if config.name_tables:
         config, name_warnings = with_declared_names(config)
-        for sentence in name_warnings:
-            report(ProviderFinding("warning", "discover", sentence))
+        for warning in name_warnings:
+            report(ProviderFinding("warning", "discover", warning))
     measurements = None
-    configs = provider_configs(config) if name is None else provider_configs_for(config, name)
+    configs = require_providers(config) if name is None else provider_configs_for(config, name)
     for provider in configs:
         try:
-            result = with_provider(
+            provider_measurements = call_provider(
                 provider, partial(_check_provider, provider, name, report), limit_s=CHECK_S_MAX
             )
-            measurements = measurements or result
+            measurements = measurements or provider_measurements
         except DnslbError as error:
             if not as_json and len(configs) == 1:
                 raise
             report(ProviderFinding("error", name or provider.provider_text, str(error)))
-    errors = sum(finding.level == "error" for finding in findings)
+    error_count = sum(finding.level == "error" for finding in findings)
     if as_json:
         output = {
-            "ok": not errors,
+            "ok": not error_count,
             "provider": config.provider_text,
             "findings": [finding._asdict() for finding in findings],
             "canary": measurements,
         }
         print(json.dumps(output, indent=2))
-    elif errors:
-        warnings = sum(finding.level == "warning" for finding in findings)
-        print(f"{plural(errors, 'error')}, {plural(warnings, 'warning')}", file=sys.stderr)
-    return 1 if errors else 0
+    elif error_count:
+        n_warnings = sum(finding.level == "warning" for finding in findings)
+        print(f"{plural(error_count, 'error')}, {plural(n_warnings, 'warning')}", file=sys.stderr)
+    return 1 if error_count else 0
 
 
 async def _check_provider(
@@ -102,12 +102,12 @@ async def _check_provider(
     await ReadOnlyProviderCheck(config, bundle, report).run(has_canary=name is not None)
     if name is None:
         return None
-    canary = CanaryTest(config, bundle, clock, name, report)
+    canary_test = CanaryTest(config, bundle, clock, name, report)
     try:
-        await canary.run()
+        await canary_test.run()
     except ProviderError as error:
         report(ProviderFinding("error", name, str(error)))
-    return canary.measurements
+    return canary_test.measurements
 
 
 def _parse_canary_name(text: str) -> str:

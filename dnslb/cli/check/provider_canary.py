@@ -40,19 +40,19 @@ from dnslb.net.clock import Clock
 from dnslb.providers import features
 from dnslb.verify.servers import ZoneServers
 
-ADDRESS, OTHER_IP, WITHDRAWN = "192.0.2.1", "192.0.2.2", "192.0.2.3"
+ADDRESS, OTHER_IP, REMOVED_IP = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 """Documentation addresses (RFC 5737), which reach no host.
 
-The test publishes `ADDRESS` and `WITHDRAWN`. `OTHER_IP` is only written with a wrong fencing token,
-and so should never appear in DNS.
+The test publishes `ADDRESS` and `REMOVED_IP`. `OTHER_IP` is only written with a wrong fencing
+token, and so should never appear in DNS.
 """
-_CANARY_ADDRESSES = frozenset({ADDRESS, OTHER_IP, WITHDRAWN})
+_CANARY_ADDRESSES = frozenset({ADDRESS, OTHER_IP, REMOVED_IP})
 TTL_S, TTL_S_DEFAULT = 1, 60
 """The TTL to try first, and the fallback if the provider rejects it."""
 READ_BACK_TIMEOUT_S = 60.0
 CLEANUP_S_MAX = 90.0
 CLOSE_S_MAX = 1.0
-SETTLE_S = 1.0
+WRITE_SETTLE_S = 1.0
 """The minimum time to wait for a write with an unknown outcome to take effect."""
 _RETRY_BACKOFF = Backoff(initial_s=0.5, max_s=10.0, jitter=0.0)
 
@@ -71,19 +71,19 @@ class CanaryTest:
         bundle: ProviderBundle,
         clock: Clock,
         name: str,
-        report: ReportFinding,
+        report_finding: ReportFinding,
     ) -> None:
         self._config = config
         self._bundle = bundle
         self._provider = bundle.provider
         self._condition_probe = None
-        if isinstance(bundle.unwrapped, features.ConditionalWrites):
-            self._condition_probe = bundle.unwrapped.condition_probe
+        if isinstance(bundle.raw_provider, features.ConditionalWrites):
+            self._condition_probe = bundle.raw_provider.condition_probe
         self._clock = clock
         self._name = name
         self._key = RRsetKey(name, "A")
         self._zone = ""
-        self._report_finding = report
+        self._report_finding = report_finding
         self._token = FencingToken(config.owner_id or "", UNOWNED_EPOCH, 0, secrets.token_hex(8))
         # The ownership marker that this test created and must remove, if any.
         self._created_marker: FencingToken | None = None
@@ -98,7 +98,7 @@ class CanaryTest:
         # The name servers that were last seen returning a removed address.
         self._stale_servers: tuple[str, ...] = ()
         # The provider's notices that were reported; creating and deleting can yield the same one.
-        self._notices: set[str] = set()
+        self._reported_notices: set[str] = set()
         self._cleanup_error = "it was interrupted"
         self._work_scope = trio.CancelScope()
         self._cleanup_scope = trio.CancelScope(shield=True)
@@ -116,7 +116,7 @@ class CanaryTest:
             try:
                 with self._work_scope:
                     await self._acquire_fencing_token()
-                    await self._measure_writes(await self._find_servers())
+                    await self._measure_writes(await self._find_name_servers())
             except DnslbError as error:
                 self._report("error", str(error))
             finally:
@@ -196,22 +196,22 @@ class CanaryTest:
 
     # ------------------------------------------------------------------------------- measuring
 
-    async def _find_servers(self) -> CanaryServers:
+    async def _find_name_servers(self) -> CanaryServers:
         """Return the name servers that dnslb verifies, which may be none."""
-        client, finder = factory.make_dns_clients(self._config, self._bundle)
+        client, server_finder = factory.make_dns_clients(self._config, self._bundle)
         zone_servers = ZoneServers(())
         if not self._config.verify.enabled:
             self._report("ok", "name servers were not queried, since verify-servers is off")
         else:
             try:
-                zone_servers = await finder.find(self._zone)
+                zone_servers = await server_finder.find(self._zone)
             except NameServersUnknown as error:
                 self._report(
                     "warning",
                     f"cannot check whether the name servers return the test record: {error}",
                 )
-        for sentence in zone_servers.skip_reasons:
-            self._report("warning", f"skipped a name server: {sentence}")
+        for skip_reason in zone_servers.skip_reasons:
+            self._report("warning", f"skipped a name server: {skip_reason}")
         return CanaryServers(
             client=client,
             servers=zone_servers.servers,
@@ -224,57 +224,57 @@ class CanaryTest:
         )
 
     async def _measure_writes(self, servers: CanaryServers) -> None:
-        await self._publish(servers)
-        await self._withdraw(servers)
+        await self._test_publish(servers)
+        await self._test_withdrawal(servers)
         await self._test_fencing()
         await self._test_conditional_write()
         await servers.record_serials()
-        took_s, start_mono = await self._delete(), self._now_mono()
+        took_s, start_mono = await self._delete_canary(), self._now_mono()
         self._record_result("delete_seconds", took_s, f"test record deleted in {format_ms(took_s)}")
         self.measurements["deleted"] = await servers.verify_removed(ADDRESS, None, start_mono)
         self._stale_servers = tuple(map(str, servers.stale_servers))
 
-    async def _publish(self, servers: CanaryServers) -> None:
+    async def _test_publish(self, servers: CanaryServers) -> None:
         await servers.record_serials()
-        took_s, start_mono = await self._create(), self._now_mono()
+        took_s, start_mono = await self._create_canary(), self._now_mono()
         self._record_result("write_seconds", took_s, f"test record written in {format_ms(took_s)}")
-        rrset = await self._wait_readable(ADDRESS, WITHDRAWN)
+        rrset = await self._wait_readable(ADDRESS, REMOVED_IP)
         assert rrset is not None
         took_s = self._now_mono() - start_mono
-        sentence = f"test record read back after {format_ms(took_s)}"
-        self._record_result("readable_seconds", took_s, sentence)
+        message = f"test record read back after {format_ms(took_s)}"
+        self._record_result("readable_seconds", took_s, message)
         requested_ttl = self.measurements["ttl_asked"]
-        sentence = f"requested a TTL of {requested_ttl} s; the provider stored {rrset.ttl} s"
+        message = f"requested a TTL of {requested_ttl} s; the provider stored {rrset.ttl} s"
         level: Level = "ok" if rrset.ttl == requested_ttl else "warning"
-        self._record_result("ttl_stands", rrset.ttl, sentence, level)
+        self._record_result("ttl_stands", rrset.ttl, message, level)
         self.measurements["served"] = await servers.verify_published(rrset, start_mono)
 
-    async def _withdraw(self, servers: CanaryServers) -> None:
+    async def _test_withdrawal(self, servers: CanaryServers) -> None:
         await servers.record_serials()
         try:
             took_s = await self._write(self._canary_rrset(self.measurements["ttl_asked"], ADDRESS))
             start_mono, rrset = self._now_mono(), await self._wait_readable(ADDRESS)
         except ProviderError as error:
             raise DnslbError(
-                f"withdrawing {WITHDRAWN} from the test record failed, and a failover makes the "
+                f"withdrawing {REMOVED_IP} from the test record failed, and a failover makes the "
                 f"same kind of change: {error}"
             ) from error
-        sentence = f"{WITHDRAWN} withdrawn from the test record in {format_ms(took_s)}"
-        self._record_result("withdraw_seconds", took_s, sentence)
+        message = f"{REMOVED_IP} withdrawn from the test record in {format_ms(took_s)}"
+        self._record_result("withdraw_seconds", took_s, message)
         if rrset is not None and rrset.ttl != self.measurements["ttl_stands"]:
             self._report("warning", f"the withdrawal changed the stored TTL to {rrset.ttl} s")
-        self.measurements["withdrawn"] = await servers.verify_removed(WITHDRAWN, rrset, start_mono)
+        self.measurements["withdrawn"] = await servers.verify_removed(REMOVED_IP, rrset, start_mono)
 
-    async def _create(self) -> float:
+    async def _create_canary(self) -> float:
         ttl = max(TTL_S, self._provider.capabilities.ttl_min)
         try:
-            return await self._write(self._canary_rrset(ttl, ADDRESS, WITHDRAWN))
+            return await self._write(self._canary_rrset(ttl, ADDRESS, REMOVED_IP))
         except ProviderRefusal as error:
             if ttl >= TTL_S_DEFAULT:
                 raise
             refusal = error
         # Retry with the usual TTL, to find out whether the short TTL caused the refusal.
-        elapsed_s = await self._write(self._canary_rrset(TTL_S_DEFAULT, ADDRESS, WITHDRAWN))
+        elapsed_s = await self._write(self._canary_rrset(TTL_S_DEFAULT, ADDRESS, REMOVED_IP))
         self._report(
             "warning",
             f"the provider accepted the test record only with a TTL of {TTL_S_DEFAULT} s; a TTL of "
@@ -310,14 +310,14 @@ class CanaryTest:
                 "warning",
             )
             return
-        foreign = self._token._replace(nonce=secrets.token_hex(8))
+        token = self._token._replace(nonce=secrets.token_hex(8))
         try:
-            await self._write(self._canary_rrset(self.measurements["ttl_asked"], OTHER_IP), foreign)
+            await self._write(self._canary_rrset(self.measurements["ttl_asked"], OTHER_IP), token)
         except FenceLost:
             self._report_refused_write()
         except ProviderError as error:
-            sentence = f"cannot tell whether fencing works: {error}"
-            self._record_result("fence", "unknown", sentence, "error")
+            message = f"cannot tell whether fencing works: {error}"
+            self._record_result("fence", "unknown", message, "error")
         else:
             self._record_result(
                 "fence",
@@ -330,20 +330,20 @@ class CanaryTest:
     def _report_refused_write(self) -> None:
         """Report that the imitated former leader was refused, and how much that guarantees."""
         capabilities = self._provider.capabilities
-        write = "a test write that imitated a former leader"
+        write_text = "a test write that imitated a former leader"
         if capabilities.fenced:
-            self._record_result("fence", "holds", f"fencing works: {write} was refused")
+            self._record_result("fence", "holds", f"fencing works: {write_text} was refused")
             return
-        sentence = f"dnslb checked the ownership marker and refused {write}"
+        message = f"dnslb checked the ownership marker and refused {write_text}"
         if self._condition_probe is not None:
             # The next test shows whether the service closes the gap between check and write.
-            self._record_result("fence", "compared", sentence)
+            self._record_result("fence", "compared", message)
             return
-        sentence = (
-            f"unfenced: {sentence}, but a former leader that stalls between that check and its "
+        message = (
+            f"unfenced: {message}, but a former leader that stalls between that check and its "
             "write could still write once"
         )
-        self._record_result("fence", "compared", sentence, "warning")
+        self._record_result("fence", "compared", message, "warning")
 
     async def _test_conditional_write(self) -> None:
         """Report whether the service itself would refuse the write of a former leader."""
@@ -352,13 +352,13 @@ class CanaryTest:
             return
         self._txt_may_exist = True
         try:
-            outcome, sentence = await probe.run(self._zone, self._name)
+            outcome, message = await probe.run(self._zone, self._name)
         except ProviderError as error:
-            sentence = f"cannot tell whether the service refuses a former leader's write: {error}"
-            self._record_result("condition", "unknown", sentence, "error")
+            message = f"cannot tell whether the service refuses a former leader's write: {error}"
+            self._record_result("condition", "unknown", message, "error")
         else:
             level: Level = "ok" if outcome == "holds" else "warning"
-            self._record_result("condition", outcome, sentence, level)
+            self._record_result("condition", outcome, message, level)
 
     # ------------------------------------------------------------------------ reads and writes
 
@@ -367,12 +367,12 @@ class CanaryTest:
         return RRset(self._key, ttl, addresses)
 
     async def _read_canary(self) -> RRset | None:
-        reading = await self._provider.read(self._zone, frozenset({self._name}))
-        rrset = reading.rrsets.get(self._key)
+        zone_reading = await self._provider.read(self._zone, frozenset({self._name}))
+        rrset = zone_reading.rrsets.get(self._key)
         self._last_values = rrset.values if rrset else ()
         return rrset
 
-    async def _delete(self) -> float:
+    async def _delete_canary(self) -> float:
         elapsed_s = await self._write(None)
         await self._wait_readable()
         self._record_may_exist = self._is_outcome_unknown = False
@@ -385,15 +385,15 @@ class CanaryTest:
         Raises `ProviderConflict` if another writer has changed the record.
         """
         token = token or self._token
-        reading = await self._provider.read(self._zone, frozenset({self._name}))
-        old_rrset = reading.rrsets.get(self._key)
+        zone_reading = await self._provider.read(self._zone, frozenset({self._name}))
+        old_rrset = zone_reading.rrsets.get(self._key)
         if old_rrset is not None and not _CANARY_ADDRESSES.issuperset(old_rrset.values):
             raise ProviderConflict(f"another writer changed {self._key}")
         if old_rrset is None and new_rrset is None:
             raise ProviderConflict(f"another writer removed {self._key}")
-        why = "the canary is over" if new_rrset is None else None
-        change = Change(self._key, old_rrset, new_rrset, "a canary", "operator", why, proxied=False)
-        plan = Plan(self._zone, (change,), token.term, reading.basis)
+        msg = "the canary is over" if new_rrset is None else None
+        change = Change(self._key, old_rrset, new_rrset, "a canary", "operator", msg, proxied=False)
+        plan = Plan(self._zone, (change,), token.term, zone_reading.basis)
         start_mono = self._now_mono()
         prepared_write = await self._provider.prepare(plan, token)
         try:
@@ -403,9 +403,9 @@ class CanaryTest:
             with trio.move_on_after(CLOSE_S_MAX, shield=True):
                 await prepared_write.aclose()
         for notice in receipt.notices:
-            if notice in self._notices:
+            if notice in self._reported_notices:
                 continue
-            self._notices.add(notice)
+            self._reported_notices.add(notice)
             # A notice is normally a warning. With zone files it is an error, because it means that
             # the reload command failed.
             self._report("warning" if self._config.file is None else "error", notice)
@@ -435,7 +435,7 @@ class CanaryTest:
         while self._record_may_exist or self._txt_may_exist or self._created_marker is not None:
             try:
                 if self._record_may_exist:
-                    await self._remove()
+                    await self._clean_up_canary()
                 await self._remove_txt_record()
                 await self._remove_own_marker()
             except ProviderError as error:
@@ -443,10 +443,10 @@ class CanaryTest:
                 attempt += 1
                 await trio.sleep(_RETRY_BACKOFF.delay_s(attempt, 0.0))
 
-    async def _remove(self) -> None:
+    async def _clean_up_canary(self) -> None:
         if (rrset := await self._read_canary()) is None and self._is_outcome_unknown:
             # Wait before cleaning up, because an interrupted write may still take effect.
-            await trio.sleep(max(SETTLE_S, self._provider.capabilities.write_s_max))
+            await trio.sleep(max(WRITE_SETTLE_S, self._provider.capabilities.write_s_max))
             rrset = await self._read_canary()
         if rrset is None:
             self._record_may_exist = False
@@ -457,7 +457,7 @@ class CanaryTest:
             marker = await self._bundle.fence.read(self._zone)
             if marker is not None and marker.owner_id == self._config.owner_id:
                 self._token = marker
-        await self._delete()
+        await self._delete_canary()
 
     async def _remove_txt_record(self) -> None:
         probe = self._condition_probe
@@ -512,12 +512,12 @@ class CanaryTest:
 
     # -------------------------------------------------------------------------------- telling
 
-    def _record_result(self, key: str, value: object, sentence: str, level: Level = "ok") -> None:
+    def _record_result(self, key: str, value: object, message: str, level: Level = "ok") -> None:
         self.measurements[key] = value
-        self._report(level, sentence)
+        self._report(level, message)
 
-    def _report(self, level: Level, sentence: str) -> None:
-        self._report_finding(ProviderFinding(level, self._name, sentence))
+    def _report(self, level: Level, message: str) -> None:
+        self._report_finding(ProviderFinding(level, self._name, message))
 
     def _now_mono(self) -> float:
         return self._clock.now().mono

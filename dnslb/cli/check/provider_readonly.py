@@ -24,7 +24,7 @@ from dnslb.ports import Fence
 from dnslb.providers import features
 
 Level = Literal["ok", "info", "warning", "error"]
-SKEW_S_MAX = 2.0
+CLOCK_SKEW_S_MAX = 2.0
 """The tolerated clock skew. HTTP and TSIG timestamps have a resolution of one second."""
 _PLACEHOLDER_NAME = "canary.invalid"
 """The name to look up if none is configured. It is in no zone (RFC 6761 6.4)."""
@@ -45,7 +45,7 @@ class ProviderFinding(NamedTuple):
         return f"{self.subject}: {self.sentence}"
 
 
-class _PredicateFinding(ProviderFinding):
+class _SubjectPrefixedFinding(ProviderFinding):
     """A finding whose sentence continues its subject, such as "belongs to ..."."""
 
     def __str__(self) -> str:
@@ -72,22 +72,22 @@ class ReadOnlyProviderCheck:
         With ``has_canary``, fencing and reloading are left to the canary test, which reports what
         it measures.
         """
-        zones = await self._find_zones([*{lb.name: lb for lb in self._config.lbs_and_templates}])
+        zones = await self._group_by_zone([*{lb.name: lb for lb in self._config.lbs_and_templates}])
         # Without a zone the provider may be unreachable, so an "ok" for it would mislead.
         if zones and not has_canary:
             self._report_fencing(self._provider.capabilities)
         for zone, names in sorted(zones.items()):
             await self._check_zone(zone, names, has_canary=has_canary)
-        provider = self._bundle.unwrapped
+        provider = self._bundle.raw_provider
         if isinstance(provider, features.ClockSkew) and provider.clock_skew_s is not None:
             self._report_clock_skew(provider.clock_skew_s)
 
-    async def _find_zones(self, names: list[str]) -> dict[str, list[str]]:
+    async def _group_by_zone(self, names: list[str]) -> dict[str, list[str]]:
         """Return the names grouped by zone.
 
         A problem that affects several names is reported once.
         """
-        zones: dict[str, list[str]] = {}
+        names_by_zone: dict[str, list[str]] = {}
         by_problem: dict[str, list[str]] = {}
         for name in names or [_PLACEHOLDER_NAME]:
             try:
@@ -98,33 +98,33 @@ class ReadOnlyProviderCheck:
             if zone is None:
                 by_problem.setdefault(_NO_ZONE_MSG, []).append(name)
             else:
-                zones.setdefault(zone, []).append(name)
-        for sentence, lb_names in by_problem.items():
-            if names and sentence == _NO_ZONE_MSG:
-                step = missing_zone_next_step(lb_names[0], self._config.provider)
+                names_by_zone.setdefault(zone, []).append(name)
+        for problem, lb_names in by_problem.items():
+            if names and problem == _NO_ZONE_MSG:
+                hint = missing_zone_next_step(lb_names[0], self._config.provider)
                 phrase = "this name" if len(lb_names) == 1 else "these names"
                 self._report_finding(
-                    ProviderFinding("error", _subject(lb_names), f"{_NO_ZONE_MSG} {phrase}; {step}")
+                    ProviderFinding("error", _subject(lb_names), f"{_NO_ZONE_MSG} {phrase}; {hint}")
                 )
             elif names:
-                self._report_finding(ProviderFinding("error", _subject(lb_names), sentence))
-            elif sentence != _NO_ZONE_MSG:
-                self._report_finding(ProviderFinding("error", self._config.provider_text, sentence))
+                self._report_finding(ProviderFinding("error", _subject(lb_names), problem))
+            elif problem != _NO_ZONE_MSG:
+                self._report_finding(ProviderFinding("error", self._config.provider_text, problem))
         if not names:
-            sentence = "no load balancer is configured, so there are no zones to check"
-            self._report_finding(ProviderFinding("warning", self._config.provider_text, sentence))
-        return zones
+            problem = "no load balancer is configured, so there are no zones to check"
+            self._report_finding(ProviderFinding("warning", self._config.provider_text, problem))
+        return names_by_zone
 
     def _report_fencing(self, capabilities: Capabilities) -> None:
         provider = self._config.provider_text
         if capabilities.fenced:
-            sentence = (
+            message = (
                 "fencing is enabled, so a former leader cannot change DNS (each write checks the "
                 "ownership marker atomically)"
             )
-            self._report_finding(ProviderFinding("ok", provider, sentence))
+            self._report_finding(ProviderFinding("ok", provider, message))
         elif capabilities.shared:
-            sentence = (
+            message = (
                 "unfenced: the ownership marker is checked only before each write, so a stalled "
                 "former leader may be able to write once after another has taken over"
                 if capabilities.marked
@@ -132,11 +132,11 @@ class ReadOnlyProviderCheck:
                 "former leader from writing after another has taken over"
             )
             if capabilities.marked and self._config.election == "singleton":
-                sentence = (
+                message = (
                     "unfenced: the ownership marker is checked just before each write, not "
                     "atomically with it; no action is needed for a single instance"
                 )
-            self._report_finding(ProviderFinding("warning", provider, sentence))
+            self._report_finding(ProviderFinding("warning", provider, message))
 
     async def _check_zone(self, zone: str, names: list[str], *, has_canary: bool) -> None:
         # A template stands for the names yet to be declared: it needs permission, but no records.
@@ -146,8 +146,8 @@ class ReadOnlyProviderCheck:
         try:
             reading = await self._provider.read(zone, frozenset(names), configured=configured_keys)
         except ProviderError as error:
-            sentence = str(error).removeprefix(f"{zone} ")  # The subject already names the zone.
-            self._report_finding(ProviderFinding("error", zone, sentence))
+            message = str(error).removeprefix(f"{zone} ")  # The subject already names the zone.
+            self._report_finding(ProviderFinding("error", zone, message))
             return
         await self._validate_zone_file(zone)
         names = self._report_names(reading, names)
@@ -166,15 +166,15 @@ class ReadOnlyProviderCheck:
         """Report the findings about each name, and return the names that can fail over."""
         all_blocked_names: set[str] = set()
         proxied_lbs = (lb for lb in self._config.loadbalancers if lb.name in reading.proxied)
-        blockers = {**proxy_blockers(proxied_lbs), **reading.blockers}
-        for blocker, blocked_names in names_by_blocker(blockers, reading.names).items():
+        blockers_by_name = {**proxy_blockers(proxied_lbs), **reading.blockers}
+        for blocker, blocked_names in names_by_blocker(blockers_by_name, reading.names).items():
             all_blocked_names.update(blocked_names)
             for name in blocked_names:
                 self._report_finding(ProviderFinding("error", name, f"cannot fail over: {blocker}"))
         names = [name for name in names if name not in all_blocked_names]
         for name in names:
             self._report_existing_records(reading, name)
-            self._report_underscore(reading, name)
+            self._warn_about_underscore(reading, name)
             self._report_long_ttl(reading, name)
             if self._config.has_proxy and (
                 finding := proxy_finding(reading, name, self._policies[name])
@@ -183,27 +183,27 @@ class ReadOnlyProviderCheck:
         return names
 
     async def _validate_zone_file(self, zone: str) -> None:
-        if isinstance(provider := self._bundle.unwrapped, features.ZoneFiles):
+        if isinstance(provider := self._bundle.raw_provider, features.ZoneFiles):
             ok_finding = ProviderFinding("ok", zone, "the zone file is valid")
             self._report_finding(await _caveat_finding(provider.validate, zone) or ok_finding)
 
     async def _check_write_permission(
         self, zone: str, names: list[str], *, has_canary: bool
     ) -> None:
-        if not isinstance(self._bundle.unwrapped, features.PermissionCheck):
+        if not isinstance(self._bundle.raw_provider, features.PermissionCheck):
             uses_marker = self._bundle.fence is not None
             self._report_finding(
                 _write_untested_finding(zone, uses_marker=uses_marker, has_canary=has_canary)
             )
             return
         try:
-            sentence = await self._bundle.rehearse(zone, names)
+            message = await self._bundle.rehearse(zone, names)
         except ProviderError as error:
             self._report_finding(ProviderFinding("error", zone, str(error)))
         else:
             if not has_canary and self._config.file is None:
-                sentence += "; to test a real write, add --canary NAME"
-            self._report_finding(ProviderFinding("ok", zone, sentence))
+                message += "; to test a real write, add --canary NAME"
+            self._report_finding(ProviderFinding("ok", zone, message))
 
     def _is_cname(self, name: str) -> bool:
         return RRsetKey(name, CNAME) in self._rrsets.get(name, ())
@@ -212,45 +212,45 @@ class ReadOnlyProviderCheck:
         wildcard = reading.wildcards.get(name)
         created_rtypes = [key.rtype for key in self._rrsets.get(name, ())]
         if wildcard and self._config.adopt_existing and wildcard.is_adoptable(name, created_rtypes):
-            sentence = (
+            message = (
                 f"currently answered by the wildcard {wildcard.owner}. With adopt-existing, dnslb "
                 "creates its own record, and names below it stop resolving"
             )
-            self._report_finding(ProviderFinding("info", name, sentence))
+            self._report_finding(ProviderFinding("info", name, message))
         else:
             self._report_finding(_existing_records_finding(reading, name, self._is_cname(name)))
 
-    def _report_underscore(self, reading: ZoneReading, name: str) -> None:
+    def _warn_about_underscore(self, reading: ZoneReading, name: str) -> None:
         """Warn about a name to which the zone file provider may refuse to add addresses."""
         if self._config.file is None or "_" not in name or self._is_cname(name):
             return
         if not any(RRsetKey(name, rtype) in reading.rrsets for rtype in ADDRESS_RTYPES):
-            sentence = (
+            message = (
                 "contains an underscore, which named rejects by default (check-names); choose "
                 "another name, or add its first address record to the zone file manually"
             )
-            self._report_finding(ProviderFinding("warning", name, sentence))
+            self._report_finding(ProviderFinding("warning", name, message))
 
     def _report_long_ttl(self, reading: ZoneReading, name: str) -> None:
         rtypes = (CNAME,) if self._is_cname(name) else ADDRESS_RTYPES
         rrsets = (reading.rrsets.get(RRsetKey(name, rtype)) for rtype in rtypes)
         ttl = max((rrset.ttl for rrset in rrsets if rrset), default=0)
         if notice := long_ttl(name, self._policies[name], ttl, self._provider.capabilities.ttl_min):
-            sentence = f"{notice.sentence.removeprefix(f'{name} ')}; {notice.next_step}"
-            self._report_finding(ProviderFinding("info", name, sentence))
+            message = f"{notice.sentence.removeprefix(f'{name} ')}; {notice.next_step}"
+            self._report_finding(ProviderFinding("info", name, message))
 
     def _report_clock_skew(self, skew_s: float) -> None:
         provider = self._config.provider_text
-        if abs(skew_s) <= SKEW_S_MAX:
-            sentence = f"clock skew is within {SKEW_S_MAX:g} s"
-            self._report_finding(ProviderFinding("ok", provider, sentence))
+        if abs(skew_s) <= CLOCK_SKEW_S_MAX:
+            message = f"clock skew is within {CLOCK_SKEW_S_MAX:g} s"
+            self._report_finding(ProviderFinding("ok", provider, message))
             return
         side = "ahead of" if skew_s > 0 else "behind"
-        sentence = (
+        message = (
             f"the provider's clock is {abs(skew_s):.0f} s {side} this machine's; synchronize both "
             "with NTP"
         )
-        self._report_finding(ProviderFinding("warning", provider, sentence))
+        self._report_finding(ProviderFinding("warning", provider, message))
 
 
 async def check_untested_precondition(bundle: ProviderBundle, zone: str) -> ProviderFinding | None:
@@ -280,17 +280,17 @@ async def check_marker_owner(fence: Fence, zone: str, owner_id: str | None) -> P
     except ProviderError as error:
         return ProviderFinding("error", zone, str(error))
     if marker is None:
-        sentence = "has no ownership marker yet; dnslb creates one if it can write to the zone"
-        return ProviderFinding("ok", zone, sentence)
+        message = "has no ownership marker yet; dnslb creates one if it can write to the zone"
+        return ProviderFinding("ok", zone, message)
     if marker.owner_id == owner_id:
-        sentence = f"the ownership marker is ours (epoch {marker.epoch}, term {marker.term})"
-        return ProviderFinding("ok", zone, sentence)
-    sentence = (
+        message = f"the ownership marker is ours (epoch {marker.epoch}, term {marker.term})"
+        return ProviderFinding("ok", zone, message)
+    message = (
         f"belongs to owner id {marker.owner_id!r}, but this configuration uses {owner_id!r}, so "
         "dnslb will not update the zone. If this is the same installation, set owner-id = "
         f"{marker.owner_id!r}; if the other one has stopped, run 'dnslb adopt {zone} --config FILE'"
     )
-    return _PredicateFinding("error", zone, sentence)
+    return _SubjectPrefixedFinding("error", zone, message)
 
 
 def _write_untested_finding(zone: str, *, uses_marker: bool, has_canary: bool) -> ProviderFinding:
@@ -301,29 +301,29 @@ def _write_untested_finding(zone: str, *, uses_marker: bool, has_canary: bool) -
     if uses_marker:
         hint = "a running dnslb tests this zone when it writes the ownership marker"
         return ProviderFinding("ok", zone, f"the zone is readable, but {untested_note}; {hint}")
-    sentence = (
+    message = (
         f"{untested_note}; ownership markers are not in use, so a missing permission would go "
         "unnoticed until the first DNS update"
     )
-    return ProviderFinding("warning", zone, sentence)
+    return ProviderFinding("warning", zone, message)
 
 
 def _existing_records_finding(reading: ZoneReading, name: str, is_cname: bool) -> ProviderFinding:
     if not is_cname and (target := reading.cnames.get(name)) is not None:
-        sentence = (
+        message = (
             f"is a CNAME to {target}, so it cannot have address records; remove the CNAME from "
             f"{reading.zone}, or remove the name from dnslb"
         )
-        return ProviderFinding("error", name, sentence)
+        return ProviderFinding("error", name, message)
     if (wildcard := reading.wildcards.get(name)) is not None:
-        sentence = (
+        message = (
             f"currently answered by the wildcard {wildcard.owner}. Creating its own record needs "
             "approval; review it with 'dnslb plan'"
         )
-        return ProviderFinding("warning", name, sentence)
-    found = [reading.rrsets.get(RRsetKey(name, rtype)) for rtype in MANAGED_RTYPES]
+        return ProviderFinding("warning", name, message)
+    rrs = [reading.rrsets.get(RRsetKey(name, rtype)) for rtype in MANAGED_RTYPES]
     records_text = " and ".join(
-        f"{rrset.key.rtype} {', '.join(rrset.values)} (TTL {rrset.ttl})" for rrset in found if rrset
+        f"{rrset.key.rtype} {', '.join(rrset.values)} (TTL {rrset.ttl})" for rrset in rrs if rrset
     )
     absent_text = "no CNAME record yet" if is_cname else "no A or AAAA records yet"
     return ProviderFinding("ok", name, f"has {records_text or absent_text} in zone {reading.zone}")

@@ -13,7 +13,7 @@ def proxy_finding(
     reading: ZoneReading, name: str, policy: Policy
 ) -> tuple[Literal["ok", "warning", "error"], str] | None:
     """Return the level and the text of the finding about the proxy setting of ``name``, if any."""
-    exists = any(RRsetKey(name, rtype) in reading.rrsets for rtype in MANAGED_RTYPES)
+    has_records = any(RRsetKey(name, rtype) in reading.rrsets for rtype in MANAGED_RTYPES)
     if name in reading.proxied and reading.is_proxy_paused:
         return "warning", (
             "is proxied, but its zone is paused at Cloudflare, so DNS shows the addresses of your "
@@ -26,13 +26,13 @@ def proxy_finding(
         )
     if name == reading.zone and policy.is_cname and not policy.proxied:
         return "error", f"is the apex of its zone, which cannot be a CNAME; {APEX_ADVICE}"
-    if exists and policy.proxied:
+    if has_records and policy.proxied:
         return "warning", (
             "is not proxied, so DNS shows the addresses of your servers. dnslb applies "
             "proxied = true only when it creates a name's first record; turn the proxy on in "
             "Cloudflare's dashboard"
         )
-    if not exists and policy.proxied is None:
+    if not has_records and policy.proxied is None:
         return "warning", (
             "has no record yet. If the zone uses Cloudflare's proxy, dnslb will not create one "
             "until you set proxied = true or proxied = false for this name"

@@ -18,11 +18,11 @@ CONCURRENCY_MAX = 100
 MYSQL_PORT = 3306
 
 
-async def service_notices(results: Mapping[Monitor, CheckResult]) -> list[tuple[Monitor, str]]:
+async def find_check_warnings(results: Mapping[Monitor, CheckResult]) -> list[tuple[Monitor, str]]:
     """Return a warning for each passing check that could miss a failure, or that harms
     its server.
     """
-    notices: dict[Monitor, str] = {}
+    warnings: dict[Monitor, str] = {}
     limiter = trio.CapacityLimiter(CONCURRENCY_MAX)
 
     async def detect_mysql(monitor: Monitor) -> None:
@@ -31,7 +31,7 @@ async def service_notices(results: Mapping[Monitor, CheckResult]) -> list[tuple[
         greeting = sample and sample.data
         # MySQL greets late if its reverse lookup of the client's address is slow.
         if mysql.is_greeting(greeting) if greeting else monitor.port == MYSQL_PORT:
-            notices[monitor] = (
+            warnings[monitor] = (
                 "this looks like MySQL or MariaDB, which blocks a client host after 100 "
                 "connections without a login (max_connect_errors). A tcp check never logs in, "
                 f"so use mysql://{monitor.host_port}"
@@ -40,28 +40,28 @@ async def service_notices(results: Mapping[Monitor, CheckResult]) -> list[tuple[
     async def detect_pooler(monitor: Monitor) -> None:
         async with limiter:
             if await query_server(monitor, postgres.is_pooler, PROBE_S_MAX):
-                notices[monitor] = POSTGRES_POOLER_ADVICE
+                warnings[monitor] = POSTGRES_POOLER_ADVICE
 
     with trio.move_on_after(PROBE_S_MAX):
         async with trio.open_nursery() as nursery:
             for monitor, result in results.items():
                 if result.reason.kind == "connect-only":
-                    notices[monitor] = (
+                    warnings[monitor] = (
                         f"accepts connections, but the {monitor.service} exchange failed "
                         f"({result.reason.detail}). Until the server has replied in that protocol, "
                         "dnslb treats the endpoint as up whenever its port is open"
                     )
                 elif result.reason.kind == "login-refused":
-                    notices[monitor] = (
+                    warnings[monitor] = (
                         f"{result.message}. To detect a hung server sooner: {MYSQL_LOGIN_ADVICE}. "
                         "A login does not detect a failed server behind a pooler such as "
                         "ProxySQL; for a pooler, use an exec check that logs in and runs a "
                         "query"
                     )
                 elif result.reason.kind == "service-error":
-                    notices[monitor] = result.message
+                    warnings[monitor] = result.message
                 elif result.healthy and monitor.kind == "tcp" and monitor.cname is None:
                     nursery.start_soon(detect_mysql, monitor)
                 elif result.healthy and monitor.kind == "postgres" and monitor.cname is None:
                     nursery.start_soon(detect_pooler, monitor)
-    return [(monitor, notices[monitor]) for monitor in results if monitor in notices]
+    return [(monitor, warnings[monitor]) for monitor in results if monitor in warnings]

@@ -19,10 +19,10 @@ from dnslb.config.config import (
 )
 from dnslb.config.syntax.errors import Problem
 from dnslb.config.syntax.flag_types import PATH, Flag
-from dnslb.config.tables.kubernetes_source import K8S, K8S_FEATURE
+from dnslb.config.tables.kubernetes_source import K8S, K8S_FEATURE_NAME
 from dnslb.errors import ConfigError, DnslbError
 
-LOOPBACK = "127.0.0.1"
+LOOPBACK_IP = "127.0.0.1"
 
 
 def find_startup_problems(config: Config) -> Iterator[Problem]:
@@ -31,11 +31,11 @@ def find_startup_problems(config: Config) -> Iterator[Problem]:
         try:
             check(config)
         except DnslbError as error:
-            yield Problem(f"--{_flag_of_file(error, config) or flag.name}", str(error))
+            yield Problem(f"--{_flag_for_error_file(error, config) or flag.name}", str(error))
     yield from _kubernetes_discovery_problems(config)
 
 
-def _flag_of_file(error: DnslbError, config: Config) -> str | None:
+def _flag_for_error_file(error: DnslbError, config: Config) -> str | None:
     """Return the flag whose value is the file that ``error`` is about, or None if there is none."""
     if not isinstance(error, ConfigError):
         return None
@@ -74,16 +74,16 @@ def _raft_host(config: Config) -> None:
 
 
 def _check_can_listen(host: str) -> None:
-    if host == LOOPBACK:
+    if host == LOOPBACK_IP:
         return
     from dnslb.cli.framework.async_runner import run_async  # noqa: PLC0415 - lazy: start-up cost
-    from dnslb.net.listeners import open_tcp  # noqa: PLC0415 - lazy: start-up cost
+    from dnslb.net.listeners import open_tcp_listeners  # noqa: PLC0415 - lazy: start-up cost
 
-    async def listen() -> None:
-        for listener in await open_tcp(0, host):
+    async def try_listen() -> None:
+        for listener in await open_tcp_listeners(0, host):
             await listener.aclose()
 
-    run_async(listen)
+    run_async(try_listen)
 
 
 def _check_healthd_files(config: Config) -> None:
@@ -98,8 +98,8 @@ def _etcd_files(config: Config) -> None:
         from dnslb.net.tls import TlsFiles  # noqa: PLC0415 - lazy: start-up cost
         from dnslb.sources.etcd.client import EtcdHttp  # noqa: PLC0415 - lazy: start-up cost
 
-        files = TlsFiles(ca=etcd.tls.ca, cert=etcd.tls.crt, key=etcd.tls.key)
-        EtcdHttp(etcd.urls, files).load_certificates()
+        tls_files = TlsFiles(ca=etcd.tls.ca, cert=etcd.tls.crt, key=etcd.tls.key)
+        EtcdHttp(etcd.urls, tls_files).load_certificates()
 
 
 def _raft_files(config: Config) -> None:
@@ -123,12 +123,12 @@ def _kubernetes_discovery_problems(config: Config) -> Iterator[Problem]:
         from dnslb.net.kubernetes.session import require_package  # noqa: PLC0415 - lazy: start-up
 
         try:
-            require_package(K8S_FEATURE)
+            require_package(K8S_FEATURE_NAME)
         except ConfigError as error:
             yield Problem(lb.table or "endpoints-from", str(error))
 
 
-def _kubeconfig(config: Config) -> None:
+def _check_kubeconfig(config: Config) -> None:
     """Test that the kubeconfig can be loaded, if one is set.
 
     Without a kubeconfig, the daemon uses its pod's service account. That is not tested, because
@@ -136,11 +136,11 @@ def _kubeconfig(config: Config) -> None:
     """
     if config.kubernetes is not None and config.kubernetes.kubeconfig is not None:
         from dnslb.net.kubernetes.session import (  # noqa: PLC0415 - lazy: start-up
-            is_installed,
+            is_kubernetes_installed,
             make_connector,
         )
 
-        if is_installed():
+        if is_kubernetes_installed():
             make_connector(config.kubernetes.kubeconfig)().close()
 
 
@@ -163,6 +163,6 @@ _STARTUP_CHECKS: tuple[tuple[Flag[Any], Callable[[Config], None]], ...] = (
     (RaftConfig.bind, _raft_host),
     (RaftConfig.crt, _raft_files),
     (Config.election, _check_kubernetes_library),
-    (KubernetesConfig.kubeconfig, _kubeconfig),
+    (KubernetesConfig.kubeconfig, _check_kubeconfig),
     (Config.provider, _provider),
 )

@@ -36,9 +36,9 @@ class InstallPlan(NamedTuple):
     """Installed files that differ from the host file's version, and are left unchanged."""
 
 
-def trusts_cluster_ca(ca_file: Path, file: HostFile) -> bool:
+def trusts_cluster_ca(ca_file: Path, host_file: HostFile) -> bool:
     """Return whether ``ca_file``, which may be a bundle, contains the host file's CA."""
-    cluster_ca = b"".join(file.files[CA_FILES[file.role]].split())
+    cluster_ca = b"".join(host_file.files[CA_FILES[host_file.role]].split())
     return cluster_ca in b"".join((read_installed(ca_file) or b"").split())
 
 
@@ -56,16 +56,16 @@ def uses_managed_certificate(settings: Settings, prefix: str, etc_dir: Path) -> 
 def agent_flags(etc_dir: Path) -> str:
     """Return the flags in the installed ``agent.env``; empty if there are none."""
     text = (read_installed(etc_dir / AGENT_ENV) or b"").decode(errors="replace")
-    values: list[str] = re.findall(r"(?m)^\s*AGENT_FLAGS=(.*)", text.replace("\\\n", " "))
-    return values[-1].strip().strip("\"'") if values else ""
+    flag_values: list[str] = re.findall(r"(?m)^\s*AGENT_FLAGS=(.*)", text.replace("\\\n", " "))
+    return flag_values[-1].strip().strip("\"'") if flag_values else ""
 
 
-def is_agent_set_up(file: HostFile, etc_dir: Path) -> bool:
+def is_agent_set_up(host_file: HostFile, etc_dir: Path) -> bool:
     """Return whether the host has a certificate of this agent, and trusts this cluster."""
-    if not trusts_cluster_ca(etc_dir / CA_FILES["agent"], file):
+    if not trusts_cluster_ca(etc_dir / CA_FILES["agent"], host_file):
         return False
     installed_cert = read_installed(etc_dir / AGENT / "agent.crt") or b""
-    return have_same_subject(installed_cert, file.files[f"{AGENT}/agent.crt"])
+    return have_same_subject(installed_cert, host_file.files[f"{AGENT}/agent.crt"])
 
 
 def plan_agent_renewal(file: HostFile, etc_dir: Path) -> InstallPlan:
@@ -73,37 +73,37 @@ def plan_agent_renewal(file: HostFile, etc_dir: Path) -> InstallPlan:
     return _plan_install(file, file.files, etc_dir, {f"{AGENT}/agent.crt", f"{AGENT}/agent.key"})
 
 
-def plan_member_renewal(file: HostFile, etc_dir: Path, text: str) -> InstallPlan:
+def plan_member_renewal(host_file: HostFile, etc_dir: Path, text: str) -> InstallPlan:
     """Return the files to install in order to renew a member whose configuration will be ``text``.
 
     Raises `DnslbError` if the new certificate does not match that configuration.
     """
     settings = tomllib.loads(text)
-    _check_certificate(file, settings, etc_dir)
+    _check_certificate(host_file, settings, etc_dir)
     renewed_files = {f"{SECRETS}/raft.crt", f"{SECRETS}/raft.key"}
     if uses_managed_certificate(settings, "healthd", etc_dir):
         ca_file = Path(str(settings.get("healthd-ca")))
         # Also renew the certificate of the listener for agents, unless the operator has switched it
         # to another CA.
-        if not exists(ca_file) or trusts_cluster_ca(ca_file, file):
+        if not exists(ca_file) or trusts_cluster_ca(ca_file, host_file):
             renewed_files |= {f"{SECRETS}/healthd.crt", f"{SECRETS}/healthd.key"}
     # Do not restore a missing secret that the configuration no longer uses.
     used_files = {
         name: content
-        for name, content in file.files.items()
+        for name, content in host_file.files.items()
         if name != SETTINGS and (name in renewed_files or name in text)
     }
-    update = _plan_install(file, used_files, etc_dir, renewed_files)
-    if settings != tomllib.loads(file.files[SETTINGS].decode()):
-        update = update._replace(kept_files=(SETTINGS, *update.kept_files))
+    plan = _plan_install(host_file, used_files, etc_dir, renewed_files)
+    if settings != tomllib.loads(host_file.files[SETTINGS].decode()):
+        plan = plan._replace(kept_files=(SETTINGS, *plan.kept_files))
     installed_config = read_installed(etc_dir / SETTINGS)
     if installed_config is None or decode_text(installed_config) != text:
-        update = update._replace(to_install={**update.to_install, SETTINGS: text.encode()})
-    return update
+        plan = plan._replace(to_install={**plan.to_install, SETTINGS: text.encode()})
+    return plan
 
 
 def _plan_install(
-    file: HostFile, files: Mapping[str, bytes], etc_dir: Path, renewed_files: set[str]
+    host_file: HostFile, files: Mapping[str, bytes], etc_dir: Path, renewed_files: set[str]
 ) -> InstallPlan:
     to_install, kept_files = {}, []
     for name, content in files.items():
@@ -111,37 +111,37 @@ def _plan_install(
         if installed_content is None or name in renewed_files:
             to_install[name] = content
         elif installed_content != content and not (
-            name.endswith("ca.crt") and trusts_cluster_ca(etc_dir / name, file)
+            name.endswith("ca.crt") and trusts_cluster_ca(etc_dir / name, host_file)
         ):
             kept_files.append(name)
     return InstallPlan(to_install, tuple(kept_files))
 
 
-def has_moved(file: HostFile, settings: Settings) -> bool:
+def has_member_moved(host_file: HostFile, settings: Settings) -> bool:
     """Return whether ``dnslb cluster move`` has replaced the address in ``settings``."""
-    return str(_address(settings, "raft-address")) in file.former_addresses
+    return str(_address(settings, "raft-address")) in host_file.former_addresses
 
 
-def with_updated_addresses(file: HostFile, text: str, *, has_state: bool) -> str:
+def with_updated_addresses(host_file: HostFile, text: str, *, has_state: bool) -> str:
     """Return the configuration ``text``, with its addresses replaced by those in the host file.
 
     ``has_state`` means that the member already belongs to a cluster, so its list of bootstrap
     members is not updated. Raises `DnslbError`.
     """
-    prev, new = tomllib.loads(text), tomllib.loads(file.files[SETTINGS].decode())
-    own: dict[str, object] = {
-        key: new[key] for key in ("raft-address", "raft-listen") if key in new
+    prev, new_settings = tomllib.loads(text), tomllib.loads(host_file.files[SETTINGS].decode())
+    cfg: dict[str, object] = {
+        key: new_settings[key] for key in ("raft-address", "raft-listen") if key in new_settings
     }
-    if _BOOTSTRAP_KEY in new and not has_state:
-        own[_BOOTSTRAP_KEY] = new[_BOOTSTRAP_KEY]
+    if _BOOTSTRAP_KEY in new_settings and not has_state:
+        cfg[_BOOTSTRAP_KEY] = new_settings[_BOOTSTRAP_KEY]
     if "healthd-listen" in prev:
         healthd_address = _address(prev, "healthd-listen")
-        key = "raft-listen" if "raft-listen" in own else "raft-address"
+        key = "raft-listen" if "raft-listen" in cfg else "raft-address"
         own_hosts = {_address(prev, k).host for k in ("raft-address", key) if k in prev}
         if healthd_address.host in own_hosts:
-            own["healthd-listen"] = str(Address(_address(own, key).host, healthd_address.port))
-    changes = {key: value for key, value in own.items() if prev.get(key) != value}
-    dropped_keys = [_BOOTSTRAP_KEY] if _BOOTSTRAP_KEY in prev and _BOOTSTRAP_KEY not in own else []
+            cfg["healthd-listen"] = str(Address(_address(cfg, key).host, healthd_address.port))
+    changes = {key: value for key, value in cfg.items() if prev.get(key) != value}
+    dropped_keys = [_BOOTSTRAP_KEY] if _BOOTSTRAP_KEY in prev and _BOOTSTRAP_KEY not in cfg else []
     return override_settings(text, changes, dropped_keys) if changes or dropped_keys else text
 
 
@@ -149,11 +149,11 @@ def _check_certificate(file: HostFile, settings: Settings, etc_dir: Path) -> Non
     """Test the new certificate against the configuration, as the daemon does at startup."""
     address = _address(settings, "raft-address")
     with tempfile.TemporaryDirectory() as directory:
-        paths = {name: Path(directory, name) for name in ("ca.crt", "raft.crt", "raft.key")}
-        for name, path in paths.items():
+        paths_by_name = {name: Path(directory, name) for name in ("ca.crt", "raft.crt", "raft.key")}
+        for name, path in paths_by_name.items():
             path.write_bytes(file.files[f"{SECRETS}/{name}"])
         try:
-            own_cert = read_own_certificate(TlsFiles(*paths.values()), address.host)
+            own_cert = read_own_certificate(TlsFiles(*paths_by_name.values()), address.host)
         except OwnCertificateRejected as error:
             raise DnslbError(
                 f"the new certificate is for {file.address}, but {etc_dir / SETTINGS} has "
@@ -164,7 +164,7 @@ def _check_certificate(file: HostFile, settings: Settings, etc_dir: Path) -> Non
         except TlsError as error:
             detail = str(error).replace(f"{directory}/", "")
             raise DnslbError(f"unusable host file: {detail}. Nothing was changed.") from error
-    if reason := own_cert.names.why_not_member(str(settings.get("instance-identifier", file.id))):
+    if reason := own_cert.names.member_problem(str(settings.get("instance-identifier", file.id))):
         raise DnslbError(
             f"the new certificate does not match instance-identifier in {etc_dir / SETTINGS}: "
             f"{reason}. Nothing was changed."

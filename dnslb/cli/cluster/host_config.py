@@ -18,11 +18,11 @@ from dnslb.net.system.file_io_timeouts import decode_text, read_file
 from dnslb.net.system.path_checks import exists
 
 ETC = "/etc/dnslb"
-STATE = "/var/lib/dnslb"
-FILE, ENV = "file:", "env:"
+STATE_DIR = "/var/lib/dnslb"
+FILE_PREFIX, ENV = "file:", "env:"
 FILE_BYTES_MAX = 1 << 20
-_TABLE = re.compile(r"\s*\[")
-_KEYS = frozenset(
+_TABLE_HEADER = re.compile(r"\s*\[")
+_FILE_SETTING_KEYS = frozenset(
     [
         "bind-key-file",
         "ca",  # The CA bundle of a health check.
@@ -56,49 +56,47 @@ def read_shared_config(path: Path) -> tuple[str, dict[str, bytes]]:
         document = tomllib.loads(text)
     except (UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
         raise DnslbError(f"{path} is not valid TOML: {error}") from error
-    files: dict[str, bytes] = {}
-    for value, prefix in dict.fromkeys(_secret_references(document)):
-        name = Path(value).name
-        content = (
-            _read_env_secret(path, value) if prefix == ENV else _read_referenced_file(path, value)
-        )
+    secret_files: dict[str, bytes] = {}
+    for ref, prefix in dict.fromkeys(_secret_references(document)):
+        name = Path(ref).name
+        content = _read_env_secret(path, ref) if prefix == ENV else _read_referenced_file(path, ref)
         if name in GENERATED_FILES:
             raise DnslbError(
-                f"{path}: the name of {value} is reserved for the cluster's certificates; rename it"
+                f"{path}: the name of {ref} is reserved for the cluster's certificates; rename it"
             )
-        if files.get(name, content) != content:
+        if secret_files.get(name, content) != content:
             raise DnslbError(
-                f"{path}: {value}: another secret is also named {name}, and all secrets are "
+                f"{path}: {ref}: another secret is also named {name}, and all secrets are "
                 "installed in one directory: rename one of them"
             )
-        files[name] = content
-        installed_path = json.dumps(f"{FILE if prefix else ''}{ETC}/{SECRETS}/{name}")
+        secret_files[name] = content
+        installed_path = json.dumps(f"{FILE_PREFIX if prefix else ''}{ETC}/{SECRETS}/{name}")
         for quote in "\"'":
-            text = text.replace(f"{quote}{prefix}{value}{quote}", installed_path)
+            text = text.replace(f"{quote}{prefix}{ref}{quote}", installed_path)
     if any(
-        _is_outside_secrets_directory(value) for value, _ in _secret_references(tomllib.loads(text))
+        _is_outside_secrets_directory(ref) for ref, _ in _secret_references(tomllib.loads(text))
     ):
         raise DnslbError(
             f"{path}: cannot rewrite the key file paths for the cluster's hosts: write the "
             "paths without escape sequences such as \\\\"
         )
-    return text, files
+    return text, secret_files
 
 
-def validate_shared_config(path: Path, overrides: Settings, members: Iterable[str]) -> None:
+def validate_shared_config(path: Path, overrides: Settings, member_ids: Iterable[str]) -> None:
     """Validate the shared configuration together with one member's own settings, ``overrides``.
 
     Raises `ConfigProblems` with all errors, and `DnslbError` if ``agents`` names an agent that
     could not report to any member.
     """
     flags = [f"-cfg={path}", "-raft-insecure", "-election=raft"]
-    flags += [f"-raft-dir={STATE}", f"-instance-id={overrides['instance-identifier']}"]
+    flags += [f"-raft-dir={STATE_DIR}", f"-instance-id={overrides['instance-identifier']}"]
     flags += [f"-raft-address={overrides['raft-address']}"]
     flags += [f"-agent={agent}" for agent in overrides.get("agents", ())]
     document = tomllib.loads(decode_text(_read_file(path)))
-    names = {value for value, prefix in _secret_references(document) if prefix == ENV}
-    config = load_config(flags, {name: os.environ[name] for name in names})
-    non_members = set(config.agents).difference(members)
+    env_names = {value for value, prefix in _secret_references(document) if prefix == ENV}
+    config = load_config(flags, {name: os.environ[name] for name in env_names})
+    non_members = set(config.agents).difference(member_ids)
     if non_members and not overrides.get("agents") and config.healthd is None:
         raise DnslbError(
             f"{path}: the agents key lists {min(non_members)}, which is not a member of this "
@@ -117,17 +115,17 @@ def _read_file(path: Path) -> bytes:
     return content
 
 
-def _read_referenced_file(settings: Path, value: str) -> bytes:
+def _read_referenced_file(settings: Path, file_path: str) -> bytes:
     """Read a file that the configuration refers to. Raises `DnslbError` if it is unreadable.
 
     As in the daemon, a relative path is resolved against the working directory.
     """
-    if not exists(Path(value)) and exists(settings.parent / value):
+    if not exists(Path(file_path)) and exists(settings.parent / file_path):
         raise DnslbError(
-            f"cannot find {value} in the current directory, but it exists next to {settings}: "
+            f"cannot find {file_path} in the current directory, but it exists next to {settings}: "
             "run the command from the configuration file's directory"
         )
-    return _read_file(Path(value))
+    return _read_file(Path(file_path))
 
 
 def _read_env_secret(settings: Path, name: str) -> bytes:
@@ -158,10 +156,10 @@ def _secret_references(value: Any, key: str = "") -> Iterator[tuple[str, str]]:
     elif isinstance(value, list):
         for child in value:
             yield from _secret_references(child)
-    elif isinstance(value, str) and value.startswith((FILE, ENV)):
+    elif isinstance(value, str) and value.startswith((FILE_PREFIX, ENV)):
         prefix, colon, reference = value.partition(":")
         yield reference, prefix + colon
-    elif isinstance(value, str) and key in _KEYS:
+    elif isinstance(value, str) and key in _FILE_SETTING_KEYS:
         yield value, ""
 
 
@@ -174,22 +172,22 @@ def override_settings(text: str, overrides: Settings, omit_keys: Sequence[str] =
     """
     removed_keys = ("raft-bootstrap", *omit_keys)
     lines = text.splitlines(keepends=True)
-    first_table = next((i for i, line in enumerate(lines) if _TABLE.match(line)), len(lines))
+    first_table = next((i for i, line in enumerate(lines) if _TABLE_HEADER.match(line)), len(lines))
     drop_pattern = re.compile(rf"\s*({'|'.join(map(re.escape, (*overrides, *removed_keys)))})\s*=")
-    head = "".join(f"{key} = {json.dumps(value)}\n" for key, value in overrides.items())
+    overrides_text = "".join(f"{key} = {json.dumps(value)}\n" for key, value in overrides.items())
     kept_lines = [line for line in lines[:first_table] if not drop_pattern.match(line)]
-    result = f"{head}\n{''.join((*kept_lines, *lines[first_table:])).lstrip()}"
+    new_text = f"{overrides_text}\n{''.join((*kept_lines, *lines[first_table:])).lstrip()}"
     expected_settings = {**tomllib.loads(text), **overrides}
     for key in removed_keys:
         expected_settings.pop(key, None)
     try:
-        is_intact = tomllib.loads(result) == expected_settings
+        is_intact = tomllib.loads(new_text) == expected_settings
     except tomllib.TOMLDecodeError:
         is_intact = False
     if not is_intact:
-        keys = sorted({*overrides, *removed_keys} & tomllib.loads(text).keys())
+        host_keys = sorted({*overrides, *removed_keys} & tomllib.loads(text).keys())
         raise DnslbError(
-            f"cannot rewrite the per-host settings in the configuration ({', '.join(keys)}). "
+            f"cannot rewrite the per-host settings in the configuration ({', '.join(host_keys)}). "
             "Write each on one line, as key = value, with an unquoted key"
         )
-    return result
+    return new_text

@@ -51,8 +51,8 @@ class _ChecksummedContent(msgspec.Struct):
     digest: str
 
 
-def to_bytes(file: HostFile) -> bytes:
-    content = msgspec.json.encode(file, order="deterministic")
+def to_bytes(host_file: HostFile) -> bytes:
+    content = msgspec.json.encode(host_file, order="deterministic")
     envelope = msgspec.json.encode(_ChecksummedContent(msgspec.Raw(content), _digest(content)))
     return envelope + b"\n"
 
@@ -77,12 +77,12 @@ def read(path: Path) -> HostFile:
     if _digest(content) != envelope.digest:
         raise DnslbError(f"{path} is corrupt: copy it again")
     try:
-        file = msgspec.json.decode(content, type=HostFile)
+        host_file = msgspec.json.decode(content, type=HostFile)
     except (msgspec.MsgspecError, ValueError) as error:
         raise DnslbError(
             f"{path} was created by an incompatible release of dnslb: {error}"
         ) from error
-    if file.format != FORMAT_VERSION or not all(map(_NAME.fullmatch, file.files)):
+    if host_file.format != FORMAT_VERSION or not all(map(_NAME.fullmatch, host_file.files)):
         raise DnslbError(
             f"{path} was created by an incompatible release of dnslb: install the same dnslb "
             "version here as on the machine that created the file"
@@ -92,7 +92,7 @@ def read(path: Path) -> HostFile:
             f"{path} contains private keys and is world-readable: run chmod 600 {path}, and "
             "try again"
         )
-    return file
+    return host_file
 
 
 def _digest(content: bytes) -> str:

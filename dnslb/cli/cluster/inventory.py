@@ -41,7 +41,7 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
     """Each member's previous addresses, recorded by ``dnslb cluster move``."""
 
     @property
-    def names(self) -> tuple[str, ...]:
+    def ids(self) -> tuple[str, ...]:
         return (*self.members, *self.agents)
 
     def validated(self) -> Self:
@@ -53,17 +53,17 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
                 f"{min(overlap)} is given as a member and as an agent; each host can have only one "
                 "role"
             )
-        owners: dict[str, str] = {}
+        ids_by_address: dict[str, str] = {}
         for name, address in self.members.items():
-            if (owner := owners.setdefault(address, name)) != name:
-                raise DnslbError(f"{owner} and {name} have the same address, {address}")
+            if (owner_id := ids_by_address.setdefault(address, name)) != name:
+                raise DnslbError(f"{owner_id} and {name} have the same address, {address}")
         return self
 
-    def require_known(self, names: Iterable[str]) -> None:
+    def require_known_hosts(self, names: Iterable[str]) -> None:
         """Raise `DnslbError` unless all of ``names`` are hosts of the cluster."""
         for name in names:
-            if name not in self.names:
-                raise DnslbError(f"unknown host {name!r}; this cluster has {', '.join(self.names)}")
+            if name not in self.ids:
+                raise DnslbError(f"unknown host {name!r}; this cluster has {', '.join(self.ids)}")
 
     def may_bootstrap(self, name: str) -> bool:
         """Return whether a member with an empty directory may take part in the bootstrap."""
@@ -76,15 +76,15 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
 
         Raises `DnslbError` if addresses collide.
         """
-        former = dict(self.former_addresses)
+        by_host = dict(self.former_addresses)
         for name, address in members.items():
-            history = dict.fromkeys((*former.get(name, ()), self.members[name]))
-            former[name] = tuple(old_address for old_address in history if old_address != address)
+            history = dict.fromkeys((*by_host.get(name, ()), self.members[name]))
+            by_host[name] = tuple(old_address for old_address in history if old_address != address)
         return msgspec.structs.replace(
             self,
             members={**self.members, **members},
             agents={**self.agents, **agents},
-            former_addresses=former,
+            former_addresses=by_host,
         ).validated()
 
     def without_hosts(self, names: Collection[str]) -> Self:
@@ -156,7 +156,7 @@ def parse_agents(specs: Sequence[str]) -> dict[str, str]:
 
 
 def _parse_id_pairs(specs: Sequence[str], parse: Callable[[str], T], example: str) -> dict[str, T]:
-    addresses: dict[str, T] = {}
+    addresses_by_id: dict[str, T] = {}
     for spec in specs:
         name, _, text = spec.partition("=")
         try:
@@ -165,7 +165,7 @@ def _parse_id_pairs(specs: Sequence[str], parse: Callable[[str], T], example: st
             raise DnslbError(
                 f"expected ID=HOST, such as {example}, {describe_value(spec)}"
             ) from None
-        if name in addresses:
+        if name in addresses_by_id:
             raise DnslbError(f"the host id {name!r} is given twice")
-        addresses[name] = address
-    return addresses
+        addresses_by_id[name] = address
+    return addresses_by_id

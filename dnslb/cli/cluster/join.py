@@ -23,7 +23,7 @@ from dnslb.api.codec import to_time
 from dnslb.api.messages import Status
 from dnslb.cli.cluster import certificate_renewal, host_file, systemd_and_address_checks
 from dnslb.cli.cluster.certificate_renewal import CA_FILES, InstallPlan
-from dnslb.cli.cluster.host_config import ETC, STATE, Settings, override_settings
+from dnslb.cli.cluster.host_config import ETC, STATE_DIR, Settings, override_settings
 from dnslb.cli.cluster.host_file import SECRETS, SETTINGS, HostFile
 from dnslb.cli.cluster.install_files import (
     NewFile,
@@ -61,19 +61,19 @@ class InstallTarget(NamedTuple):
     """The systemd service; None if the operator starts the daemon by hand."""
 
 
-def join(path: Path, directory: Path | None, listen: str | None) -> None:
+def join(path: Path, directory: Path | None, listen_address: str | None) -> None:
     """Install the host file at ``path``, and start dnslb. Raises `DnslbError` on failure.
 
-    ``directory`` replaces the service's standard directories. ``listen`` is the local address of a
-    host behind NAT.
+    ``directory`` replaces the service's standard directories. ``listen_address`` is the local
+    address of a host behind NAT.
     """
     file = host_file.read(path)
-    if listen is not None:
-        file = _with_listen_address(file, listen)
+    if listen_address is not None:
+        file = _with_listen_address(file, listen_address)
     unit = "dnslb" if file.role == "member" else "dnslb-agent"
     if directory is None:
         service = SystemdService(unit)
-        target = InstallTarget(Path(ETC), Path(STATE), service if service.exists else None)
+        target = InstallTarget(Path(ETC), Path(STATE_DIR), service if service.exists else None)
     else:
         target = InstallTarget(directory.absolute(), directory.absolute() / "state", None)
     _check_clock(file, path)
@@ -112,17 +112,17 @@ def _check_writable(etc_dir: Path) -> None:
         raise LocalError(f"{etc_dir} cannot be used: {error.strerror}") from error
 
 
-def _with_listen_address(file: HostFile, listen: str) -> HostFile:
-    """Return the host file adjusted to the local address ``listen``.
+def _with_listen_address(file: HostFile, address: str) -> HostFile:
+    """Return the host file adjusted to the local address ``address``.
 
     Raises `DnslbError` if invalid.
     """
     is_member = file.role == "member"
     try:
-        bind_address = host_port(split_address(file.address)[1] if is_member else 0).read(listen)
+        bind_address = host_port(split_address(file.address)[1] if is_member else 0).read(address)
     except ValueError:
         raise DnslbError(
-            f"--listen: expected a host or HOST:PORT, {describe_value(listen)}"
+            f"--listen: expected a host or HOST:PORT, {describe_value(address)}"
         ) from None
     if not is_member:  # An agent opens no port.
         return msgspec.structs.replace(file, address=bind_address.host)
@@ -134,13 +134,13 @@ def _with_listen_address(file: HostFile, listen: str) -> HostFile:
     return msgspec.structs.replace(file, files=files)
 
 
-def _check_addresses(file: HostFile, settings: Settings, roots: set[Path]) -> None:
+def _check_addresses(file: HostFile, settings: Settings, state_dirs: set[Path]) -> None:
     """Raise `DnslbError` unless a member with these settings can listen on this host."""
     listen_addresses = [settings.get("raft-listen", settings["raft-address"])]
     listen_addresses += [settings["healthd-listen"]] if "healthd-listen" in settings else []
-    is_running = any(is_in_use(path) for root in roots for path in root.glob("*/"))
+    is_running = any(is_in_use(path) for state_dir in state_dirs for path in state_dir.glob("*/"))
     for address in listen_addresses:
-        systemd_and_address_checks.check_bindable(str(address), file.id, port_is_ours=is_running)
+        systemd_and_address_checks.check_bindable(str(address), file.id, allow_in_use=is_running)
 
 
 def _check_no_other_member(file: HostFile, siblings: dict[str, SiblingMember]) -> None:
@@ -154,19 +154,19 @@ def _check_no_other_member(file: HostFile, siblings: dict[str, SiblingMember]) -
         )
 
 
-def _is_set_up(file: HostFile, etc: Path, settings: Settings, state: SiblingMember | None) -> bool:
+def _is_set_up(file: HostFile, etc: Path, settings: Settings, member: SiblingMember | None) -> bool:
     """Return whether this host is already configured as the member that the host file describes, in
     the same cluster.
 
-    ``state`` is the member's existing Raft directory, if any. Raises `DnslbError` if that directory
-    exists but the host file cannot be used to renew the member's certificate.
+    ``member`` is the member's existing Raft directory, if any. Raises `DnslbError` if that
+    directory exists but the host file cannot be used to renew the member's certificate.
     """
     if "raft-ca" not in settings:
         return False
     ca_file = Path(str(settings["raft-ca"]))
     is_trusted = certificate_renewal.trusts_cluster_ca(ca_file, file)
     is_managed = certificate_renewal.uses_managed_certificate(settings, "raft", etc)
-    if state is None:
+    if member is None:
         return is_trusted and is_managed and settings.get("instance-identifier") == file.id
     if not exists(ca_file):
         raise DnslbError(
@@ -177,7 +177,7 @@ def _is_set_up(file: HostFile, etc: Path, settings: Settings, state: SiblingMemb
         raise DnslbError(
             f"{file.id} is a member of a different cluster: the CA installed on this host "
             "differs from the CA in the host file. If the old cluster is permanently gone, "
-            f"stop dnslb here and move {state.directory} away. Nothing was changed."
+            f"stop dnslb here and move {member.directory} away. Nothing was changed."
         )
     if not is_managed:
         raise DnslbError(
@@ -212,11 +212,11 @@ def _join_member(file: HostFile, target: InstallTarget) -> None:
     etc, service = target.etc, target.service
     text, settings = _read_settings(file, etc)
     # A member that was set up by hand may have its Raft directory elsewhere.
-    roots = {target.state, Path(str(settings.get("raft-dir", target.state)))}
-    siblings = {sibling.id: sibling for root in roots for sibling in sibling_members(root)}
+    state_dirs = {target.state, Path(str(settings.get("raft-dir", target.state)))}
+    siblings = {sibling.id: sibling for root in state_dirs for sibling in sibling_members(root)}
     has_state = file.id in siblings
     is_set_up = _is_set_up(file, etc, settings, siblings.get(file.id))
-    has_moved = is_set_up and has_state and certificate_renewal.has_moved(file, settings)
+    has_moved = is_set_up and has_state and certificate_renewal.has_member_moved(file, settings)
     if not is_set_up:
         text = file.files[SETTINGS].decode()
     elif has_moved or not has_state:
@@ -224,25 +224,25 @@ def _join_member(file: HostFile, target: InstallTarget) -> None:
     is_renewal = is_set_up or (
         not settings and certificate_renewal.trusts_cluster_ca(etc / CA_FILES["member"], file)
     )
-    update = (
+    plan = (
         certificate_renewal.plan_member_renewal(file, etc, text)
         if is_renewal
         else InstallPlan(file.files)
     )
     # Check the address first. If the host file was copied to the wrong machine, the next check
     # would wrongly advise moving another member's directory away.
-    _check_addresses(file, tomllib.loads(text), roots)
+    _check_addresses(file, tomllib.loads(text), state_dirs)
     _check_no_other_member(file, siblings)
     if not is_set_up:
         _validate_config(file, etc)
     if not is_set_up and settings.get("election") == "singleton":
         release_zones(etc / SETTINGS, Path(str(settings.get("state-dir", target.state))), service)
-    if "raft-ca" in settings and (old := settings.get("instance-identifier", file.id)) != file.id:
-        print(f"Warning: this host was set up as member {old}; it now becomes member {file.id}.")
+    if "raft-ca" in settings and (name := settings.get("instance-identifier", file.id)) != file.id:
+        print(f"Warning: this host was set up as member {name}; it now becomes member {file.id}.")
     if not is_renewal:
-        _back_up_replaced_files(update, etc)
-    paths = _install_files(update, etc, service.file_ownership() if service else FileOwnership())
-    _print_installed_files(paths, update, etc)
+        _back_up_replaced_files(plan, etc)
+    paths = _install_files(plan, etc, service.file_ownership() if service else FileOwnership())
+    _print_installed_files(paths, plan, etc)
     _start_member(file.id, target, paths)
     if has_moved:
         print(
@@ -264,7 +264,7 @@ def _start_member(member_id: str, target: InstallTarget, changed_paths: list[Pat
             print(f"Next, start it: dnslb run --config {path}")
         return
     if changed_paths or not service.is_running:
-        service.start()
+        service.enable_and_restart()
         print(f"Started {service.unit}, and enabled it at boot.")
     _print_cluster_state(member_id)
 
@@ -287,9 +287,9 @@ def _read_settings(file: HostFile, etc_dir: Path) -> tuple[str, Settings]:
         return "", {}
 
 
-def _back_up_replaced_files(update: InstallPlan, etc_dir: Path) -> None:
+def _back_up_replaced_files(plan: InstallPlan, etc_dir: Path) -> None:
     """Keep a copy of each file that a first join is about to replace."""
-    for name, content in update.to_install.items():
+    for name, content in plan.to_install.items():
         path = etc_dir / name
         if read_installed(path) in (None, content) or (
             name == SETTINGS and has_only_comments(path)
@@ -306,19 +306,19 @@ def _back_up_replaced_files(update: InstallPlan, etc_dir: Path) -> None:
         print(f"Saved the previous {path.name} as {backup_path}.")
 
 
-def _install_files(update: InstallPlan, etc_dir: Path, ownership: FileOwnership) -> list[Path]:
+def _install_files(plan: InstallPlan, etc_dir: Path, ownership: FileOwnership) -> list[Path]:
     """Install the files of an update, and return those that changed. Raises `LocalError`."""
-    files = []
-    for name, content in update.to_install.items():
+    new_files = []
+    for name, content in plan.to_install.items():
         path = etc_dir / name
         if path.parent == etc_dir:
             _ensure_directory(etc_dir, 0o755)
-            files.append(NewFile(path, content, SETTINGS_MODE, group=ownership.group))
+            new_files.append(NewFile(path, content, SETTINGS_MODE, group=ownership.gid))
         else:
-            owner = ownership.owner_of(path)
-            _ensure_directory(path.parent, 0o700 if owner < 0 else 0o711)
-            files.append(NewFile(path, content, SECRET_MODE, owner=owner))
-    return replace_files(files)
+            owner_uid = ownership.owner_uid(path)
+            _ensure_directory(path.parent, 0o700 if owner_uid < 0 else 0o711)
+            new_files.append(NewFile(path, content, SECRET_MODE, owner=owner_uid))
+    return replace_files(new_files)
 
 
 def _with_relocated_paths(file: HostFile, etc_dir: Path) -> HostFile:
@@ -328,7 +328,7 @@ def _with_relocated_paths(file: HostFile, etc_dir: Path) -> HostFile:
     if etc_dir == Path(ETC):
         return file
     text = file.files[SETTINGS].replace(f"{ETC}/".encode(), f"{etc_dir}/".encode())
-    text = text.replace(f'"{STATE}"'.encode(), f'"{etc_dir / "state"}"'.encode())
+    text = text.replace(f'"{STATE_DIR}"'.encode(), f'"{etc_dir / "state"}"'.encode())
     return msgspec.structs.replace(file, files={**file.files, SETTINGS: text})
 
 
@@ -347,39 +347,39 @@ def _ensure_directory(directory: Path, mode: int) -> None:
 
 def _join_agent(file: HostFile, target: InstallTarget) -> None:
     if certificate_renewal.is_agent_set_up(file, target.etc):
-        update = certificate_renewal.plan_agent_renewal(file, target.etc)
+        plan = certificate_renewal.plan_agent_renewal(file, target.etc)
     else:
         if file.address:
             systemd_and_address_checks.check_bindable(
-                join_address(file.address, 0), file.id, port_is_ours=False
+                join_address(file.address, 0), file.id, allow_in_use=False
             )
-        update = InstallPlan(file.files)
-        _back_up_replaced_files(update, target.etc)
-    changed_paths = _install_files(update, target.etc, FileOwnership())
-    _print_installed_files(changed_paths, update, target.etc)
+        plan = InstallPlan(file.files)
+        _back_up_replaced_files(plan, target.etc)
+    changed_paths = _install_files(plan, target.etc, FileOwnership())
+    _print_installed_files(changed_paths, plan, target.etc)
     service = target.service
     if service is None:
-        flags = " ".join(f"--{one} {target.etc}/agent/{name}" for one, name in AGENT_FILES.items())
+        flags = " ".join(f"--{opt} {target.etc}/agent/{name}" for opt, name in AGENT_FILES.items())
         args = re.sub(r"(?<!\S)-(?=[a-z]{2})", "--", certificate_renewal.agent_flags(target.etc))
         print(f"Next, start it: dnslb agent {flags} {args}")
     elif changed_paths or not service.is_running:
-        service.start()
+        service.enable_and_restart()
         print(f"Started {service.unit}, and enabled it at boot.")
 
 
 # ------------------------------------------------------------------------------------- sentences
 
 
-def _print_installed_files(changed_paths: list[Path], update: InstallPlan, etc_dir: Path) -> None:
+def _print_installed_files(changed_paths: list[Path], plan: InstallPlan, etc_dir: Path) -> None:
     if changed_paths:
-        names = ", ".join(str(path.relative_to(etc_dir)) for path in changed_paths)
-        print(f"Installed in {etc_dir}: {names}.")
+        paths_text = ", ".join(str(path.relative_to(etc_dir)) for path in changed_paths)
+        print(f"Installed in {etc_dir}: {paths_text}.")
     else:
         print(f"All files in {etc_dir} are already up to date.")
-    if update.kept_files:
+    if plan.kept_files:
         print(
             "These existing files differ from the versions in the host file, and were not "
-            f"replaced: {', '.join(update.kept_files)}."
+            f"replaced: {', '.join(plan.kept_files)}."
         )
         print("To install the host file's version, move the existing file away and run join again.")
 
@@ -388,8 +388,8 @@ def _print_cluster_state(member_id: str) -> None:
     """Print the cluster's leader as the running member reports it, or what the member is waiting
     for.
     """
-    socket = default_control_socket(member_id, os.environ)
-    status = trio.run(_wait_for_status, socket)
+    socket_path = default_control_socket(member_id, os.environ)
+    status = trio.run(_wait_for_status, socket_path)
     leader = status["leader"]
     if leader is not None:
         note = "" if leader["id"] == member_id else f"has joined the cluster, and {leader['id']} "
@@ -400,16 +400,16 @@ def _print_cluster_state(member_id: str) -> None:
             print(f"Next: {alert['next']}")
 
 
-async def _wait_for_status(socket: Path) -> Status:
+async def _wait_for_status(socket_path: Path) -> Status:
     """Return the daemon's status, waiting briefly for it to report a leader or why there is none.
 
     Raises `LocalError` if the daemon does not respond.
     """
-    status: Status = (await call_control_api(socket, "/status")).value
+    status: Status = (await call_control_api(socket_path, "/status")).body
     with trio.move_on_after(RESPONSE_S_MAX):
         while not status["leader"]:
             if any(alert["kind"] == Kind.RAFT_WAITING for alert in status["attention"]):
                 break
             await trio.sleep(POLL_INTERVAL_S)
-            status = (await call_control_api(socket, "/status")).value
+            status = (await call_control_api(socket_path, "/status")).body
     return status

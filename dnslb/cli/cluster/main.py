@@ -8,14 +8,14 @@ from pathlib import Path
 from dnslb.cli.cluster import manage_hosts
 from dnslb.cli.cluster.join import join
 from dnslb.cli.framework.arguments import Arguments, parse_arguments
-from dnslb.cli.framework.help_lookup import render, subcommands
-from dnslb.cli.framework.help_pages import CLUSTER, CLUSTER_NEW_PAGE
+from dnslb.cli.framework.help_lookup import render_help, subcommands
+from dnslb.cli.framework.help_pages import CLUSTER_NEW_PAGE, CLUSTER_PAGE
 from dnslb.cli.framework.options import (
-    AGENTS,
+    AGENT_FLAG,
     CLUSTER_DIRECTORY,
-    INSTALL_DIRECTORY,
-    LISTEN,
-    SHARED_CONFIG,
+    INSTALL_DIR_FLAG,
+    LISTEN_FLAG,
+    SHARED_CONFIG_FLAG,
 )
 from dnslb.config.syntax.errors import describe_value, typo_hint
 from dnslb.errors import DnslbError
@@ -24,38 +24,38 @@ from dnslb.errors import DnslbError
 def run(argv: Sequence[str]) -> int:
     """Run a ``dnslb cluster`` subcommand, and return 0. Raises `DnslbError` on failure."""
     if not argv:
-        print(render(CLUSTER))
+        print(render_help(CLUSTER_PAGE))
         return 0
-    action, pages = argv[0], subcommands(CLUSTER.name)
-    if (page := pages.get(action)) is None:
+    subcommand, pages_by_subcommand = argv[0], subcommands(CLUSTER_PAGE.name)
+    if (page := pages_by_subcommand.get(subcommand)) is None:
         raise DnslbError(
-            f"expected one of {', '.join(pages)}, "
-            f"{describe_value(action)}{typo_hint(action, pages)}"
+            f"expected one of {', '.join(pages_by_subcommand)}, "
+            f"{describe_value(subcommand)}{typo_hint(subcommand, pages_by_subcommand)}"
         )
     # For compatibility, renew accepts --agent and ignores it.
-    options = CLUSTER_NEW_PAGE.options if action == "renew" else page.options
+    options = CLUSTER_NEW_PAGE.options if subcommand == "renew" else page.options
     _run_subcommand(
-        action, parse_arguments(argv[1:], options, page.usage, of_daemon=False), page.usage
+        subcommand, parse_arguments(argv[1:], options, page.usage, of_daemon=False), page.usage
     )
     return 0
 
 
-def _run_subcommand(action: str, args: Arguments, usage: str) -> None:
-    settings, agents = args[SHARED_CONFIG], args[AGENTS]
+def _run_subcommand(subcommand: str, args: Arguments, usage: str) -> None:
+    settings, agent_specs = args[SHARED_CONFIG_FLAG], args[AGENT_FLAG]
     directory = args[CLUSTER_DIRECTORY]
-    if action == "join":
-        join(Path(args.single_positional("file", usage)), args[INSTALL_DIRECTORY], args[LISTEN])
-    elif action == "renew":
-        manage_hosts.renew(args.args, settings, directory)
-    elif action == "move":
-        manage_hosts.move(args.args, settings, directory)
-    elif action == "remove":
-        manage_hosts.remove(args.args, directory)
-    elif action == "add":
-        manage_hosts.add(args.args, agents, settings, directory)
+    if subcommand == "join":
+        join(Path(args.single_positional("file", usage)), args[INSTALL_DIR_FLAG], args[LISTEN_FLAG])
+    elif subcommand == "renew":
+        manage_hosts.renew_certificates(args.args, settings, directory)
+    elif subcommand == "move":
+        manage_hosts.move_hosts(args.args, settings, directory)
+    elif subcommand == "remove":
+        manage_hosts.remove_hosts(args.args, directory)
+    elif subcommand == "add":
+        manage_hosts.add_hosts(args.args, agent_specs, settings, directory)
     elif settings is None:
         raise DnslbError(
             f"--config FILE is required (the configuration that all members share)\nusage: {usage}"
         )
     else:
-        manage_hosts.create_cluster(args.args, agents, settings, directory)
+        manage_hosts.create_cluster(args.args, agent_specs, settings, directory)

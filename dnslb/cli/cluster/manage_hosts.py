@@ -1,4 +1,4 @@
-"""``dnslb cluster new``, ``add``, ``renew``, ``move`` and ``remove``: manage the host files.
+"""``dnslb cluster new``, ``add_hosts``, ``renew_certificates``, ``move_hosts`` and ``remove_hosts``: manage the host files.
 
 These commands work offline. The CA's key and the host inventory stay in a directory on the
 operator's machine.
@@ -23,7 +23,7 @@ from dnslb.cli.certificates.ca import (
 from dnslb.cli.cluster import host_file
 from dnslb.cli.cluster.host_config import (
     ETC,
-    STATE,
+    STATE_DIR,
     override_settings,
     read_shared_config,
     validate_shared_config,
@@ -37,7 +37,7 @@ from dnslb.net.clock import wall_s
 from dnslb.net.system.path_checks import exists
 
 REPORT_PORT = 8443
-HEALTHD_FILES = {
+HEALTHD_TLS_COPY_NAMES = {
     "ca.crt": "healthd-ca.crt",
     "raft.crt": "healthd.crt",
     "raft.key": "healthd.key",
@@ -45,7 +45,7 @@ HEALTHD_FILES = {
 
 
 def create_cluster(
-    member_specs: Sequence[str], agents: Sequence[str], settings: Path, directory: Path
+    member_specs: Sequence[str], agent_specs: Sequence[str], settings: Path, directory: Path
 ) -> None:
     """Create the CA, the inventory and the host files of a new cluster.
 
@@ -57,21 +57,21 @@ def create_cluster(
             f"{directory} already belongs to a cluster ({ids}): use dnslb cluster add to add "
             "a host, or --dir to create a separate cluster"
         )
-    members, more = parse_members(member_specs), parse_agents(agents)
+    members, more = parse_members(member_specs), parse_agents(agent_specs)
     if not members:
         raise DnslbError("no host was given: expected ID=HOST for each, such as fra-1=10.0.0.1")
-    hosts = ClusterInventory(
+    inventory = ClusterInventory(
         members=members,
         agents=more,
         first=tuple(members),
         voting=(*members, *more) if more else (),
         settings=str(settings.absolute()),
     ).validated()
-    builder = _HostFileBuilder(hosts, directory)
-    builder.check(hosts.names)
+    builder = _HostFileBuilder(inventory, directory)
+    builder.check_preconditions(inventory.ids)
     if not exists(directory / "ca.crt"):
         create_ca(directory, CA_DAYS, wall_s())
-    builder.write_new(hosts.names)
+    builder.create_host_files(inventory.ids)
     print(f"Keep {directory}/ca.key private: anyone who has it can issue member certificates.")
     if more and len({address.rpartition(":")[0] for address in members.values()}) < len(members):
         print(
@@ -86,73 +86,73 @@ def create_cluster(
         )
 
 
-def add(
-    member_specs: Sequence[str], agents: Sequence[str], settings: Path | None, directory: Path
+def add_hosts(
+    member_specs: Sequence[str], agent_specs: Sequence[str], settings: Path | None, directory: Path
 ) -> None:
     """Add members or agents to the inventory, and create their host files.
 
     Raises `DnslbError` on failure, without creating or changing any file.
     """
     old_hosts = ClusterInventory.read(directory)
-    members, new_agents = parse_members(member_specs), parse_agents(agents)
-    if not members and not new_agents:
+    new_members, new_agents = parse_members(member_specs), parse_agents(agent_specs)
+    if not new_members and not new_agents:
         raise DnslbError("no host was given: expected ID=HOST, such as fra-4=10.0.0.4")
-    if duplicate_ids := set(old_hosts.names) & {*members, *new_agents}:
+    if duplicate_ids := set(old_hosts.ids) & {*new_members, *new_agents}:
         name = min(duplicate_ids)
         raise DnslbError(
             f"{name} is already in the cluster. To recreate its host file, run dnslb cluster "
             f"renew {name}. To change its address, run dnslb cluster move {name}=HOST"
         )
-    for other, address in old_hosts.members.items():
-        if name := next((new_id for new_id in members if members[new_id] == address), ""):
+    for owner, address in old_hosts.members.items():
+        if name := next((new_id for new_id in new_members if new_members[new_id] == address), ""):
             raise DnslbError(
-                f"{other} and {name} have the same address, {address}: if {name} replaces {other}, "
-                f"first run dnslb cluster remove {other}"
+                f"{owner} and {name} have the same address, {address}: if {name} replaces {owner}, "
+                f"first run dnslb cluster remove {owner}"
             )
     if new_agents and not old_hosts.voting:
         raise DnslbError(
             "this cluster's members do not accept reports from agents; see docs/guides/agents.md "
             "to enable that"
         )
-    hosts = replace(
+    inventory = replace(
         old_hosts,
-        members={**old_hosts.members, **members},
+        members={**old_hosts.members, **new_members},
         agents={**old_hosts.agents, **new_agents},
         settings=str(settings.absolute()) if settings else old_hosts.settings,
     ).validated()
-    builder = _HostFileBuilder(hosts, directory)
-    builder.check((*members, *new_agents))
-    builder.write_new((*members, *new_agents))
-    for member_id, address in members.items():
+    builder = _HostFileBuilder(inventory, directory)
+    builder.check_preconditions((*new_members, *new_agents))
+    builder.create_host_files((*new_members, *new_agents))
+    for member_id, address in new_members.items():
         print(f"Then, on another member: dnslbctl raft add-voter {member_id} {address}")
     if old_hosts.voting:
-        names = " and ".join((*members, *new_agents))
-        subject = "the new host" if len(members) + len(new_agents) == 1 else "the new hosts"
-        print(f"To let {subject} vote on endpoint health, add {names} to `agents` on all members.")
-    if members:
-        _print_agent_update_steps(hosts)
+        ids = " and ".join((*new_members, *new_agents))
+        subject = "the new host" if len(new_members) + len(new_agents) == 1 else "the new hosts"
+        print(f"To let {subject} vote on endpoint health, add {ids} to `agents` on all members.")
+    if new_members:
+        _print_agent_update_steps(inventory)
 
 
-def renew(names: Sequence[str], settings: Path | None, directory: Path) -> None:
-    """Recreate the host files of ``names``, or of all hosts, with new certificates."""
-    hosts = ClusterInventory.read(directory)
-    hosts.require_known(names)
-    _recreate_host_files(hosts, tuple(dict.fromkeys(names)) or hosts.names, settings, directory)
+def renew_certificates(ids: Sequence[str], settings: Path | None, directory: Path) -> None:
+    """Recreate the host files of ``ids``, or of all hosts, with new certificates."""
+    cluster = ClusterInventory.read(directory)
+    cluster.require_known_hosts(ids)
+    _recreate_host_files(cluster, tuple(dict.fromkeys(ids)) or cluster.ids, settings, directory)
     print("The current certificates remain valid until they expire.")
     print("On a host that is already set up, dnslb cluster join replaces only the certificates.")
 
 
-def move(specs: Sequence[str], settings: Path | None, directory: Path) -> None:
+def move_hosts(host_specs: Sequence[str], settings: Path | None, directory: Path) -> None:
     """Record new addresses for hosts, and recreate their host files. Raises `DnslbError`."""
     old_hosts = ClusterInventory.read(directory)
-    if not specs:
+    if not host_specs:
         raise DnslbError("no host was given: expected ID=HOST, such as fra-2=10.1.0.2")
-    agent_specs = [spec for spec in specs if spec.partition("=")[0] in old_hosts.agents]
-    members = parse_members([spec for spec in specs if spec not in agent_specs])
+    agent_specs = [spec for spec in host_specs if spec.partition("=")[0] in old_hosts.agents]
+    members = parse_members([spec for spec in host_specs if spec not in agent_specs])
     agents = parse_agents(agent_specs)
-    old_hosts.require_known(members)
-    hosts = old_hosts.with_new_addresses(members, agents)
-    _recreate_host_files(hosts, (*members, *agents), settings, directory)
+    old_hosts.require_known_hosts(members)
+    inventory = old_hosts.with_new_addresses(members, agents)
+    _recreate_host_files(inventory, (*members, *agents), settings, directory)
     old = old_hosts.members
     moves = [f"{old[name]}={address}" for name, address in members.items() if old[name] != address]
     if len(old_hosts.members) > 1 and 2 * len(moves) >= len(old_hosts.members):
@@ -167,23 +167,23 @@ def move(specs: Sequence[str], settings: Path | None, directory: Path) -> None:
             f"{address}"
         )
     if moves:
-        _print_agent_update_steps(hosts)
+        _print_agent_update_steps(inventory)
 
 
-def remove(names: Sequence[str], directory: Path) -> None:
+def remove_hosts(host_ids: Sequence[str], directory: Path) -> None:
     """Remove hosts from the inventory, and print the steps that remove them from the running
     cluster.
     """
     old_hosts = ClusterInventory.read(directory)
-    if not names:
+    if not host_ids:
         raise DnslbError("no host was given: expected its ID, such as fra-3")
-    old_hosts.require_known(names)
-    hosts = old_hosts.without_hosts(names)
-    hosts.write(directory)
+    old_hosts.require_known_hosts(host_ids)
+    inventory = old_hosts.without_hosts(host_ids)
+    inventory.write(directory)
     print(
         f"Updated the host list {directory / HOSTS_NAME}. The running cluster is unchanged. Next:"
     )
-    for name in dict.fromkeys(names):
+    for name in dict.fromkeys(host_ids):
         if name in old_hosts.members:
             print(f"  on another member: dnslbctl raft remove-server {name}")
         if old_hosts.voting:
@@ -195,66 +195,66 @@ def remove(names: Sequence[str], directory: Path) -> None:
         "A removed host's certificate stays valid until it expires. If its key may have "
         "leaked, see docs/operations/security.md."
     )
-    if hosts.members != old_hosts.members:
-        _print_agent_update_steps(hosts)
+    if inventory.members != old_hosts.members:
+        _print_agent_update_steps(inventory)
 
 
 def _recreate_host_files(
-    hosts: ClusterInventory, names: Sequence[str], settings: Path | None, directory: Path
+    inventory: ClusterInventory, host_ids: Sequence[str], settings: Path | None, directory: Path
 ) -> None:
     if settings is not None:
-        hosts = replace(hosts, settings=str(settings.absolute()))
-    builder = _HostFileBuilder(hosts, directory)
-    builder.check(())
-    host_files = builder.build(names)
+        inventory = replace(inventory, settings=str(settings.absolute()))
+    builder = _HostFileBuilder(inventory, directory)
+    builder.check_preconditions(())
+    host_files = builder.build(host_ids)
     replace_files([NewFile(path, content, 0o600) for path, content in host_files.items()])
-    hosts.write(directory)
+    inventory.write(directory)
     builder.print_instructions(host_files)
 
 
-def _print_agent_update_steps(hosts: ClusterInventory) -> None:
+def _print_agent_update_steps(inventory: ClusterInventory) -> None:
     """Print the steps that give the agents the new list of members."""
-    if hosts.agents:
-        names = " ".join(hosts.agents)
+    if inventory.agents:
+        agent_ids = " ".join(inventory.agents)
         print("To give the agents the new list of members:")
-        print(f"  1. here: dnslb cluster renew {names}")
+        print(f"  1. here: dnslb cluster renew {agent_ids}")
         print(f"  2. on each agent: move {ETC}/{AGENT_ENV} away, and run dnslb cluster join FILE")
 
 
 class _HostFileBuilder:
     """Builds host files from the inventory, the shared configuration and the CA."""
 
-    def __init__(self, hosts: ClusterInventory, directory: Path) -> None:
-        self._hosts = hosts
+    def __init__(self, inventory: ClusterInventory, directory: Path) -> None:
+        self._cluster = inventory
         self._directory = directory
-        self._text, self._keys = read_shared_config(Path(hosts.settings))
+        self._text, self._key_files = read_shared_config(Path(inventory.settings))
         # When the most recently issued certificate expires.
-        self._certificate_expires: datetime | None = None
+        self._certificate_expires_at: datetime | None = None
 
-    def check(self, names: Sequence[str]) -> None:
+    def check_preconditions(self, host_ids: Sequence[str]) -> None:
         """Raise `DnslbError` if the shared configuration is invalid, or if a host file for one of
-        ``names`` already exists.
+        ``host_ids`` already exists.
         """
-        for name in names:
+        for name in host_ids:
             if exists(path := _host_file_path(name)) or path.is_symlink():
                 raise DnslbError(f"{path} already exists: move it away first")
-        member_settings = self._member_settings(next(iter(self._hosts.members)))
-        validate_shared_config(Path(self._hosts.settings), member_settings, self._hosts.members)
+        member_settings = self._member_settings(next(iter(self._cluster.members)))
+        validate_shared_config(Path(self._cluster.settings), member_settings, self._cluster.members)
         override_settings(self._text, member_settings)
 
-    def write_new(self, names: Sequence[str]) -> None:
+    def create_host_files(self, host_ids: Sequence[str]) -> None:
         """Create all of the host files or none, then save the inventory. Raises `DnslbError`."""
-        host_files = self.build(names)
+        host_files = self.build(host_ids)
         create_files_exclusively([(path, content, 0o600) for path, content in host_files.items()])
-        self._hosts.write(self._directory)
+        self._cluster.write(self._directory)
         self.print_instructions(host_files)
 
-    def build(self, names: Sequence[str]) -> dict[Path, bytes]:
-        """Return the contents of the host files for ``names`` by path, without writing them."""
+    def build(self, host_ids: Sequence[str]) -> dict[Path, bytes]:
+        """Return the contents of the host files for ``host_ids`` by path, without writing them."""
         authority = CertificateAuthority(self._directory, wall_s())
         host_files = {}
-        for name in names:
-            is_member = name in self._hosts.members
+        for name in host_ids:
+            is_member = name in self._cluster.members
             file = (
                 self._member_file(name, authority)
                 if is_member
@@ -264,11 +264,11 @@ class _HostFileBuilder:
         return host_files
 
     def print_instructions(self, host_files: Mapping[Path, bytes]) -> None:
-        files = "a host file" if len(host_files) == 1 else f"{len(host_files)} host files"
-        print(f"Created {files}, valid until {self._certificate_expires:%F}:")
+        count_text = "a host file" if len(host_files) == 1 else f"{len(host_files)} host files"
+        print(f"Created {count_text}, valid until {self._certificate_expires_at:%F}:")
         for path in host_files:
             name = path.stem
-            address = self._hosts.members.get(name) or self._hosts.agents[name] or "any address"
+            address = self._cluster.members.get(name) or self._cluster.agents[name] or "any address"
             print(f"  {path}  for {name} at {address}")
         print("A host file contains the host's configuration, certificate and private keys.")
         if len(host_files) == 1:
@@ -278,33 +278,33 @@ class _HostFileBuilder:
             print("Copy each file to its host, and run there: dnslb cluster join FILE")
 
     def _member_file(self, name: str, authority: CertificateAuthority) -> HostFile:
-        address = self._hosts.members[name]
+        address = self._cluster.members[name]
         host, _, _ = address.rpartition(":")
-        pair = authority.issue_in_memory(CertificateRequest(name, "member", (host.strip("[]"),)))
-        self._certificate_expires = pair.expires_at
-        files = {f"{SECRETS}/{filename}": content for filename, content in self._keys.items()}
-        files[f"{SECRETS}/ca.crt"] = authority.certificate
-        files[f"{SECRETS}/raft.crt"], files[f"{SECRETS}/raft.key"] = pair.cert, pair.key
-        if self._hosts.voting:
+        keypair = authority.issue_in_memory(CertificateRequest(name, "member", (host.strip("[]"),)))
+        self._certificate_expires_at = keypair.expires_at
+        files = {f"{SECRETS}/{filename}": content for filename, content in self._key_files.items()}
+        files[f"{SECRETS}/ca.crt"] = authority.certificate_pem
+        files[f"{SECRETS}/raft.crt"], files[f"{SECRETS}/raft.key"] = keypair.cert, keypair.key
+        if self._cluster.voting:
             # The listener for agents gets its own copies of the TLS files. A systemd drop-in may
             # pass the originals to the service only as the credentials of the Raft port.
-            for source_name, copy_name in HEALTHD_FILES.items():
+            for source_name, copy_name in HEALTHD_TLS_COPY_NAMES.items():
                 files[f"{SECRETS}/{copy_name}"] = files[f"{SECRETS}/{source_name}"]
         files[SETTINGS] = override_settings(self._text, self._member_settings(name)).encode()
-        file = _to_file(name, "member", address, pair.expires_at, files)
-        return replace(file, former_addresses=self._hosts.former_addresses.get(name, ()))
+        file = _to_file(name, "member", address, keypair.expires_at, files)
+        return replace(file, former_addresses=self._cluster.former_addresses.get(name, ()))
 
     def _member_settings(self, name: str) -> dict[str, object]:
         """Return the member-specific settings that are added to the shared configuration."""
-        hosts, secrets = self._hosts, f"{ETC}/{SECRETS}"
+        hosts, secret_dir = self._cluster, f"{ETC}/{SECRETS}"
         settings: dict[str, object] = {
             "election": "raft",
             "instance-identifier": name,
             "raft-address": hosts.members[name],
-            "raft-dir": STATE,
-            "raft-ca": f"{secrets}/ca.crt",
-            "raft-crt": f"{secrets}/raft.crt",
-            "raft-key": f"{secrets}/raft.key",
+            "raft-dir": STATE_DIR,
+            "raft-ca": f"{secret_dir}/ca.crt",
+            "raft-crt": f"{secret_dir}/raft.crt",
+            "raft-key": f"{secret_dir}/raft.key",
         }
         if hosts.may_bootstrap(name):
             settings["raft-first-members"] = [f"{id_}={hosts.members[id_]}" for id_ in hosts.first]
@@ -312,22 +312,22 @@ class _HostFileBuilder:
             host, _, _ = hosts.members[name].rpartition(":")
             settings["agents"] = list(hosts.voting)
             settings["healthd-listen"] = f"{host}:{REPORT_PORT}"
-            names = zip(("ca", "crt", "key"), HEALTHD_FILES.values(), strict=True)
-            settings.update({f"healthd-{suffix}": f"{secrets}/{name}" for suffix, name in names})
+            names = zip(("ca", "crt", "key"), HEALTHD_TLS_COPY_NAMES.values(), strict=True)
+            settings.update({f"healthd-{suffix}": f"{secret_dir}/{name}" for suffix, name in names})
         return settings
 
     def _agent_file(self, name: str, authority: CertificateAuthority) -> HostFile:
-        pair = authority.issue_in_memory(CertificateRequest(name, "agent"))
-        self._certificate_expires = pair.expires_at
-        hosts = (address.rpartition(":")[0] for address in self._hosts.members.values())
-        upstream = " ".join(f"-upstream https://{host}:{REPORT_PORT}" for host in hosts)
+        keypair = authority.issue_in_memory(CertificateRequest(name, "agent"))
+        self._certificate_expires_at = keypair.expires_at
+        hostnames = (address.rpartition(":")[0] for address in self._cluster.members.values())
+        upstream_flags = " ".join(f"-upstream https://{host}:{REPORT_PORT}" for host in hostnames)
         files = {
-            AGENT_ENV: f"AGENT_FLAGS=-name {name} {upstream}\n".encode(),
-            f"{AGENT}/ca.crt": authority.certificate,
-            f"{AGENT}/agent.crt": pair.cert,
-            f"{AGENT}/agent.key": pair.key,
+            AGENT_ENV: f"AGENT_FLAGS=-name {name} {upstream_flags}\n".encode(),
+            f"{AGENT}/ca.crt": authority.certificate_pem,
+            f"{AGENT}/agent.crt": keypair.cert,
+            f"{AGENT}/agent.key": keypair.key,
         }
-        return _to_file(name, "agent", self._hosts.agents[name], pair.expires_at, files)
+        return _to_file(name, "agent", self._cluster.agents[name], keypair.expires_at, files)
 
 
 def _host_file_path(name: str) -> Path:

@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 
 from dnslb.cli.cluster.systemd_and_address_checks import SystemdService
-from dnslb.cli.framework.provider_access import load_command_config, with_provider
+from dnslb.cli.framework.provider_access import call_provider, load_command_config
 from dnslb.cli.zones.markers import ZoneMarkers, apply_to_zones, collect_markers, remove_marker
 from dnslb.config.config import Config
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
@@ -23,15 +23,15 @@ from dnslb.net.system.path_checks import exists
 TIMEOUT_S = 60.0
 
 
-def release_zones(settings: Path, state: Path, service: SystemdService | None) -> None:
+def release_zones(settings: Path, state_dir: Path, service: SystemdService | None) -> None:
     """Stop the single instance on this host, and remove its ownership markers.
 
     ``settings`` is its configuration file. If a marker cannot be removed, the instance is restarted
     and `DnslbError` is raised.
     """
-    if not exists(state / STATE_NAME):
+    if not exists(state_dir / STATE_NAME):
         return
-    was_running = is_in_use(state)
+    was_running = is_in_use(state_dir)
     if was_running:
         if service is None or not service.is_running:
             raise DnslbError(
@@ -43,11 +43,11 @@ def release_zones(settings: Path, state: Path, service: SystemdService | None) -
         released_zones = _remove_markers(settings)
     except BaseException:
         if was_running and service is not None:
-            service.start()
+            service.enable_and_restart()
         raise
-    zones = f", and the cluster can now claim {', '.join(released_zones)}" if released_zones else ""
+    note = f", and the cluster can now claim {', '.join(released_zones)}" if released_zones else ""
     print(
-        f"The single instance on this host is stopped{zones}. There is no failover until the "
+        f"The single instance on this host is stopped{note}. There is no failover until the "
         "cluster has a leader."
     )
 
@@ -61,7 +61,7 @@ def _remove_markers(settings: Path) -> list[str]:
     owner_id = config.owner_id or config.instance_id
     markers = ZoneMarkers()
     for provider in config.provider_configs:
-        with_provider(provider, partial(_collect_markers, provider, markers), limit_s=TIMEOUT_S)
+        call_provider(provider, partial(_collect_markers, provider, markers), limit_s=TIMEOUT_S)
     own_markers = {
         zone: token for zone, token in markers.with_owner(owner_id.__eq__).items() if not token.term
     }
@@ -79,5 +79,5 @@ async def _collect_markers(
     config: Config, markers: ZoneMarkers, bundle: ProviderBundle, clock: Clock
 ) -> None:
     if bundle.fence is not None:
-        names = [lb.name for lb in config.lbs_and_templates]
-        await collect_markers(config, names, markers, bundle, clock)
+        lb_names = [lb.name for lb in config.lbs_and_templates]
+        await collect_markers(config, lb_names, markers, bundle, clock)

@@ -19,10 +19,10 @@ SYSTEMCTL_TIMEOUT_S = 120.0
 """The timeout for systemctl. The unit allows up to a minute for startup."""
 
 
-def check_bindable(address: str, name: str, *, port_is_ours: bool) -> None:
+def check_bindable(address: str, name: str, *, allow_in_use: bool) -> None:
     """Raise `DnslbError` unless this host has the address and can bind its port.
 
-    With ``port_is_ours``, the port may be in use, since dnslb is already running.
+    With ``allow_in_use``, the port may be in use, since dnslb is already running.
     """
     host, port = split_address(address)
     try:
@@ -31,13 +31,13 @@ def check_bindable(address: str, name: str, *, port_is_ours: bool) -> None:
         raise DnslbError(
             f"cannot resolve {host}, the address of {name}: {error.strerror}"
         ) from None
-    for family, kind, protocol, _, sockaddr in address_infos:
-        with socket.socket(family, kind, protocol) as probe:
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    for family, socket_type, protocol, _, sockaddr in address_infos:
+        with socket.socket(family, socket_type, protocol) as probe_socket:
+            probe_socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             try:
-                probe.bind(sockaddr)
+                probe_socket.bind(sockaddr)
             except OSError as error:
-                if error.errno == errno.EADDRINUSE and port_is_ours:
+                if error.errno == errno.EADDRINUSE and allow_in_use:
                     return
                 if error.errno == errno.EADDRINUSE:
                     raise DnslbError(
@@ -61,15 +61,15 @@ class FileOwnership(NamedTuple):
     Members of the service's group may use dnslbctl, so secrets must not be group-readable.
     """
 
-    user: int = -1
+    uid: int = -1
     """The service's uid; -1 for that of the current process."""
-    group: int = -1
+    gid: int = -1
     """The service's gid; -1 for that of the current process."""
     credential_paths: frozenset[Path] = frozenset()
     """Files and directories that systemd reads as root on the service's behalf (LoadCredential)."""
 
-    def owner_of(self, secret: Path) -> int:
-        return -1 if self.credential_paths & {secret, secret.parent} else self.user
+    def owner_uid(self, secret_path: Path) -> int:
+        return -1 if self.credential_paths & {secret_path, secret_path.parent} else self.uid
 
 
 class SystemdService:
@@ -87,18 +87,18 @@ class SystemdService:
     def file_ownership(self) -> FileOwnership:
         user = self._systemctl("show", "--property=User", "--value").stdout.strip()
         try:
-            entry = pwd.getpwnam(user)
+            passwd_entry = pwd.getpwnam(user)
         except KeyError:
             return FileOwnership()
         entries = self._systemctl("show", "--property=LoadCredential", "--value").stdout.split()
-        credentials = frozenset(Path(entry.partition(":")[2]) for entry in entries)
-        return FileOwnership(entry.pw_uid, entry.pw_gid, credentials)
+        credential_paths = frozenset(Path(entry.partition(":")[2]) for entry in entries)
+        return FileOwnership(passwd_entry.pw_uid, passwd_entry.pw_gid, credential_paths)
 
     def stop(self) -> None:
         """Stop the service. Raises `LocalError` on failure."""
         self._systemctl_checked("stop")
 
-    def start(self) -> None:
+    def enable_and_restart(self) -> None:
         """Enable the service, start or restart it, and wait until it is ready.
 
         Raises `LocalError`.

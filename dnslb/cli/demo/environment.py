@@ -14,18 +14,18 @@ from typing import TextIO
 import trio
 
 from dnslb.api.text import plural
-from dnslb.net.listeners import LOOPBACK, open_tcp
+from dnslb.net.listeners import LOOPBACK, open_tcp_listeners
 
 NAME = "www.demo.test"
 ZONE = "demo.test"
-AGENTS = ("frankfurt", "virginia", "osaka")
-AGENT_VARIABLE = "DEMO_AGENT"
+AGENT_NAMES = ("frankfurt", "virginia", "osaka")
+AGENT_ENV_VAR = "DEMO_AGENT"
 """The environment variable that holds an agent's number, which its checks send as a header.
 
 It is a number rather than the agent's name, because every value read from ``env:`` is redacted
 wherever it appears in the logs.
 """
-ADDRESSES = ("192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4")
+ENDPOINT_ADDRESSES = ("192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4")
 
 _ZONE_TEXT = """\
 ; a zone file like any other: dnslb changes the addresses of www and the serial, nothing else
@@ -35,7 +35,7 @@ $TTL 300
 ns      IN A    192.0.2.53
 mail    IN A    192.0.2.25   ; not ours, so it keeps even its spaces
 """
-_PAGE = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
+_HTTP_OK_RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
 
 
 @dataclass
@@ -49,16 +49,16 @@ class DemoWebServer:
 
     The server drops their connections.
     """
-    _scope: trio.CancelScope = field(default_factory=trio.CancelScope)
+    _cancel_scope: trio.CancelScope = field(default_factory=trio.CancelScope)
 
     async def start(self, nursery: trio.Nursery) -> None:
-        listeners = await open_tcp(self.port, LOOPBACK)
-        self._scope = trio.CancelScope()
-        nursery.start_soon(self._serve, listeners, self._scope)
+        listeners = await open_tcp_listeners(self.port, LOOPBACK)
+        self._cancel_scope = trio.CancelScope()
+        nursery.start_soon(self._serve, listeners, self._cancel_scope)
 
     def crash(self) -> None:
         """Stop listening, so that connections are refused as after a crash."""
-        self._scope.cancel()
+        self._cancel_scope.cancel()
 
     async def _serve(self, listeners: list[trio.SocketListener], scope: trio.CancelScope) -> None:
         with scope:
@@ -70,7 +70,7 @@ class DemoWebServer:
                 # One read is enough, because a health check's request is short.
                 request = await stream.receive_some()
                 if not any(b"X-Agent: %d\r" % agent in request for agent in self.blocked_agents):
-                    await stream.send_all(_PAGE)
+                    await stream.send_all(_HTTP_OK_RESPONSE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +96,7 @@ def loadbalancer_toml(endpoints: Sequence[DemoWebServer], max_withdraw: str) -> 
     )
     return (
         f'[lb."{NAME}"]\nendpoints = [\n{entries}\n]\nttl = 30\ninterval = 0.5\nup-after = 0\n'
-        f'headers = {{ X-Agent = "env:{AGENT_VARIABLE}" }}\n'
+        f'headers = {{ X-Agent = "env:{AGENT_ENV_VAR}" }}\n'
         f'max-withdraw = "{max_withdraw}"   # more needs approval\n'
     )
 
@@ -108,11 +108,11 @@ _BOLD, _DIM, _RED, _GREEN, _YELLOW, _BLUE = "1", "2", "38;5;166", "38;5;36", "38
 class DemoOutput:
     """The demo's output: coloured on a terminal, plain in a pipe.
 
-    ``elapsed_s`` returns the seconds since the demo started.
+    ``get_elapsed_s`` returns the seconds since the demo started.
     """
 
-    def __init__(self, elapsed_s: Callable[[], float], is_plain: bool, stream: TextIO) -> None:
-        self._elapsed_s = elapsed_s
+    def __init__(self, get_elapsed_s: Callable[[], float], is_plain: bool, stream: TextIO) -> None:
+        self._get_elapsed_s = get_elapsed_s
         self._stream = stream
         self._is_plain = is_plain
         use_unicode = not is_plain and (stream.encoding or "").lower().startswith("utf")
@@ -127,19 +127,19 @@ class DemoOutput:
         print(text, file=self._stream, flush=True)
 
     def _print_timed(self, text: str, colour: str, mark: str = " ") -> None:
-        prefix = f"{self._elapsed_s():6.1f} s  {mark} "
+        prefix = f"{self._get_elapsed_s():6.1f} s  {mark} "
         text_width = self._width - len(prefix)
-        for i, part in enumerate(textwrap.wrap(text, text_width) or [""]):
-            start = prefix if i == 0 else " " * len(prefix)
-            self._print(self._color(start, _DIM) + self._color(part, colour))
+        for i, line in enumerate(textwrap.wrap(text, text_width) or [""]):
+            line_prefix = prefix if i == 0 else " " * len(prefix)
+            self._print(self._color(line_prefix, _DIM) + self._color(line, colour))
 
-    def print_intro(self, members: Sequence[str], advice: str, config: Path, zone: Path) -> None:
-        """Print the introduction, with the dnslbctl command for the addresses in ``members``."""
+    def print_intro(self, addresses: Sequence[str], hint: str, config: Path, zone: Path) -> None:
+        """Print the introduction, with the dnslbctl command for the addresses in ``addresses``."""
         self._print(self._color("dnslb demo", _BOLD) + " · three real daemons, all on this machine")
         self._print("To watch it in the console, run in another terminal:")
-        leader_flag = f"--leader multi:///{','.join(members)}"
+        leader_flag = f"--leader multi:///{','.join(addresses)}"
         self._print(self._color(f"  {_program_command('dnslbctl')} {leader_flag}", _BLUE))
-        self._print(advice)
+        self._print(hint)
         self._print()
         self._print(
             "The daemons check four endpoints of one name; the leader writes the zone file."
@@ -153,22 +153,22 @@ class DemoOutput:
         self._print()
         self._print_timed(title, _BOLD, self._action_mark)
 
-    def print_log_event(self, member_name: str, kind: str, message: str) -> None:
+    def print_log_event(self, member_name: str, event_kind: str, message: str) -> None:
         """Print a log message from a member."""
-        colour = {"held": _YELLOW, "applied": _BLUE}.get(kind, _DIM)
+        colour = {"held": _YELLOW, "applied": _BLUE}.get(event_kind, _DIM)
         self._print_timed(f"[{member_name}] {message}", colour)
 
-    def print_result(self, *sentences: str) -> None:
+    def print_result(self, *messages: str) -> None:
         """Print the result of a scenario step or of an operator's command."""
-        for sentence in sentences:
-            self._print_timed(sentence, _BLUE)
+        for message in messages:
+            self._print_timed(message, _BLUE)
 
-    def print_dns_answer(self, addresses: tuple[str, ...], after_s: float | None) -> None:
+    def print_dns_answer(self, addresses: tuple[str, ...], delay_s: float | None) -> None:
         """Print the addresses now in the zone file, and how long the change took."""
         text = "  ".join(addresses) or "nothing"
-        delay = f"   ({after_s:.1f} s after the event)" if after_s is not None else ""
+        suffix = f"   ({delay_s:.1f} s after the event)" if delay_s is not None else ""
         self._print_timed(
-            f"zone file: {NAME} A  {text}{delay}", _GREEN if addresses else _RED, self._result_mark
+            f"zone file: {NAME} A  {text}{suffix}", _GREEN if addresses else _RED, self._result_mark
         )
 
     def print_summary(self, write_count: int) -> None:

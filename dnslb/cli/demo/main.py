@@ -22,8 +22,8 @@ import dns.zone
 import trio
 
 from dnslb.cli.demo.environment import (
-    ADDRESSES,
-    AGENTS,
+    AGENT_NAMES,
+    ENDPOINT_ADDRESSES,
     NAME,
     ZONE,
     DemoFiles,
@@ -31,7 +31,7 @@ from dnslb.cli.demo.environment import (
     DemoWebServer,
     loadbalancer_toml,
 )
-from dnslb.cli.demo.members import DemoCluster, DemoMember, free_ports, running_cluster
+from dnslb.cli.demo.members import DemoCluster, DemoMember, find_free_ports, running_cluster
 from dnslb.cli.demo.scenario import (
     CLUSTER_SCENARIO,
     ENDPOINT_SCENARIO,
@@ -42,7 +42,7 @@ from dnslb.cli.demo.scenario import (
 from dnslb.cli.framework.arguments import parse_arguments
 from dnslb.cli.framework.async_runner import run_async
 from dnslb.cli.framework.help_pages import DEMO_PAGE
-from dnslb.cli.framework.options import CLUSTER, DURATION_S, PLAIN_FLAG
+from dnslb.cli.framework.options import CLUSTER_FLAG, DURATION_S, PLAIN_FLAG
 from dnslb.config.syntax.arguments import expand_abbreviations, requests_help
 from dnslb.decide.status.explanations import NO_MAJORITY_PREFIX
 from dnslb.errors import DnslbError
@@ -69,16 +69,16 @@ def run(argv: Sequence[str]) -> int:
     arguments = parse_arguments(argv, DEMO_PAGE.options, USAGE, of_daemon=False)
     if arguments.args:
         raise DnslbError(f"demo: unexpected argument {arguments.args[0][:80]!r}\nusage: {USAGE}")
-    script = CLUSTER_SCENARIO if arguments[CLUSTER] else ENDPOINT_SCENARIO
+    scenario = CLUSTER_SCENARIO if arguments[CLUSTER_FLAG] else ENDPOINT_SCENARIO
     duration_s, is_plain = arguments[DURATION_S], arguments[PLAIN_FLAG] or not sys.stdout.isatty()
-    ports = iter(free_ports(len(ADDRESSES) + len(AGENTS)))
-    endpoints = [DemoWebServer(address, next(ports)) for address in ADDRESSES]
-    text = loadbalancer_toml(endpoints, script.max_withdraw)
+    ports = iter(find_free_ports(len(ENDPOINT_ADDRESSES) + len(AGENT_NAMES)))
+    endpoints = [DemoWebServer(address, next(ports)) for address in ENDPOINT_ADDRESSES]
+    text = loadbalancer_toml(endpoints, scenario.max_withdraw)
     with temporary_directory() as directory:
         files = DemoFiles(directory)
         files.write_zone()
         with running_cluster(files, ports, text) as cluster:
-            run_async(partial(_run_demo, files, cluster, endpoints, script, duration_s, is_plain))
+            run_async(partial(_run_demo, files, cluster, endpoints, scenario, duration_s, is_plain))
     return 0
 
 
@@ -109,7 +109,7 @@ async def _run_demo(
     files: DemoFiles,
     cluster: DemoCluster,
     endpoints: list[DemoWebServer],
-    script: DemoScenario,
+    scenario: DemoScenario,
     duration_s: float,
     is_plain: bool,
 ) -> None:
@@ -124,7 +124,7 @@ async def _run_demo(
         # The introduction offers a dnslbctl command, which fails until a member is listening.
         await cluster.members[0].wait_ready()
         addresses = [member.address for member in cluster.members]
-        output.print_intro(addresses, script.advice, cluster.members[0].config, files.zone)
+        output.print_intro(addresses, scenario.console_hint, cluster.members[0].config, files.zone)
         output.print_step(
             "all four endpoints are up; one member bootstraps the cluster, and two join"
         )
@@ -132,7 +132,7 @@ async def _run_demo(
         for member in cluster.members:
             nursery.start_soon(observer.follow_log, member)
         with trio.move_on_after(duration_s):
-            await run_scenario(demo, script)
+            await run_scenario(demo, scenario)
         output.print_summary(observer.write_count)
         nursery.cancel_scope.cancel()
 
@@ -176,7 +176,7 @@ class _DemoObserver:
         """
         text = (
             _ALL_MEMBER_EVENTS | _FIRST_MEMBER_EVENTS
-            if member is self._demo.members.members[0]
+            if member is self._demo.cluster.members[0]
             else _ALL_MEMBER_EVENTS
         )
         async for entry in member.follow_log():
@@ -186,8 +186,8 @@ class _DemoObserver:
             # reported.
             if not isinstance(fields, dict) or NO_MAJORITY_PREFIX in message:
                 continue
-            if (kind := fields.get("event")) in text:
-                self._demo.output.print_log_event(member.name, str(kind), message)
+            if (event_kind := fields.get("event")) in text:
+                self._demo.output.print_log_event(member.name, str(event_kind), message)
 
 
 def _file_version(path: Path) -> tuple[int, int]:

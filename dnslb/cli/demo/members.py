@@ -22,14 +22,14 @@ from typing import Any
 
 import trio
 
-from dnslb.cli.demo.environment import AGENT_VARIABLE, AGENTS, DemoFiles
+from dnslb.cli.demo.environment import AGENT_ENV_VAR, AGENT_NAMES, DemoFiles
 from dnslb.cli.demo.member_process import run_daemon
 from dnslb.cli.framework.control_client import call_control_api
 from dnslb.errors import DnslbError
 from dnslb.net.listeners import LOOPBACK
 from dnslb.net.system.path_checks import exists
 
-FORK, SPAWN = ForkContext(), SpawnContext()
+FORK_CONTEXT, SPAWN = ForkContext(), SpawnContext()
 PRELOADED_MODULES = (
     "dnslb.daemon.process",
     "dnslb.daemon.coordinators.raft",
@@ -63,12 +63,12 @@ class DemoMember:
         self._log = files.directory / f"{name}.log"
         self._process: BaseProcess | None = None
 
-    def write_config(self, files: DemoFiles, loadbalancer: str) -> None:
+    def write_config(self, files: DemoFiles, lb_toml: str) -> None:
         self.config.write_text(
             f'election = "raft"\ninstance-identifier = "{self.name}"\n'
             f'raft-address = "{self.address}"\nraft-dir = "{files.directory}"\n'
             f'provider = "file"\nfile-dir = "{files.zone.parent}"\nfile-shared = true\n'
-            f'control-socket = "{self.socket}"\nzone-sync-interval-upload = 0.2\n\n{loadbalancer}'
+            f'control-socket = "{self.socket}"\nzone-sync-interval-upload = 0.2\n\n{lb_toml}'
         )
 
     def start(
@@ -78,14 +78,14 @@ class DemoMember:
 
         Never call this in a worker thread: the kernel kills the process when that thread exits.
 
-        `FORK` inherits the imported `PRELOADED_MODULES`, but is only safe before trio runs.
+        `FORK_CONTEXT` inherits the imported `PRELOADED_MODULES`, but is only safe before trio runs.
         ``wait_for`` delays startup until that file exists, so that the first member has the CPU to
         itself.
         """
         argv = ("-cfg", str(self.config), "-json-logging", *flags)
         # Skip the system's CA certificates: nothing needs them, and loading them would double the
         # startup time.
-        environ = {AGENT_VARIABLE: str(self.agent_number), "SSL_CERT_FILE": os.devnull}
+        environ = {AGENT_ENV_VAR: str(self.agent_number), "SSL_CERT_FILE": os.devnull}
         self._process = context.Process(
             target=run_daemon, args=(os.getpid(), argv, environ, self._log, wait_for), daemon=True
         )
@@ -121,7 +121,7 @@ class DemoMember:
 
     async def call_api(self, path: str, body: object = None) -> Any:
         """Call the member's control API, and return the response body. Raises `DnslbError`."""
-        return (await call_control_api(self.socket, path, body)).value
+        return (await call_control_api(self.socket, path, body)).body
 
     async def role(self) -> str:
         """Return the member's Raft role, or "" if it does not respond."""
@@ -138,19 +138,19 @@ class DemoMember:
             while not (role := await self.role()):
                 if not self.is_running:
                     raise DnslbError(
-                        f"{self.name} exited during startup: {self._last_log_message()}"
+                        f"{self.name} exited during startup: {self._last_fatal_error()}"
                     )
                 await trio.sleep(0.05)
             return role
         raise DnslbError(f"{self.name} did not start within {START_S_MAX:g} s")
 
-    def _last_log_message(self) -> str:
+    def _last_fatal_error(self) -> str:
         """Return the last fatal error in the log, which warnings may follow."""
         lines = self._log.read_bytes().splitlines() if exists(self._log) else []
-        fatal = [e["msg"] for e in map(_parse_log_line, lines) if e.get("level") == "critical"]
+        errors = [e["msg"] for e in map(_parse_log_line, lines) if e.get("level") == "critical"]
         # Configuration errors and tracebacks are plain text, not JSON.
-        plain = [one for one in lines if one and not one.startswith((b"{", b"dnslb: warning:"))]
-        causes = fatal or [line.decode(errors="replace") for line in plain]
+        texts = [line for line in lines if line and not line.startswith((b"{", b"dnslb: warning:"))]
+        causes = errors or [line.decode(errors="replace") for line in texts]
         return str(causes[-1]) if causes else "it logged no fatal error"
 
 
@@ -193,16 +193,14 @@ class DemoCluster:
 
 
 @contextmanager
-def running_cluster(
-    files: DemoFiles, ports: Iterable[int], loadbalancer: str
-) -> Iterator[DemoCluster]:
+def running_cluster(files: DemoFiles, ports: Iterable[int], lb_toml: str) -> Iterator[DemoCluster]:
     """Configure and start three members, and kill them when the context exits.
 
-    ``loadbalancer`` is the TOML text that all of them share.
+    ``lb_toml`` is the TOML text that all of them share.
     """
     members = [
         DemoMember(files, name, port, agent_number)
-        for agent_number, (name, port) in enumerate(zip(AGENTS, ports, strict=True), 1)
+        for agent_number, (name, port) in enumerate(zip(AGENT_NAMES, ports, strict=True), 1)
     ]
     # Disable garbage collection until all members are forked, as the gc.freeze documentation
     # advises.
@@ -212,11 +210,11 @@ def running_cluster(
     gc.freeze()
     try:
         for member in members:
-            member.write_config(files, loadbalancer)
+            member.write_config(files, lb_toml)
             if member is members[0]:
-                member.start("-raft-bootstrap", context=FORK)
+                member.start("-raft-bootstrap", context=FORK_CONTEXT)
             else:
-                member.start(context=FORK, wait_for=members[0].socket)
+                member.start(context=FORK_CONTEXT, wait_for=members[0].socket)
         gc.enable()
         yield DemoCluster(members)
     finally:
@@ -224,7 +222,7 @@ def running_cluster(
             member.kill()
 
 
-def free_ports(count: int) -> list[int]:
+def find_free_ports(count: int) -> list[int]:
     """Return ``count`` loopback ports that are currently free.
 
     Raises `DnslbError` if there are too few.

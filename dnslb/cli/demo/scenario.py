@@ -24,7 +24,7 @@ from dnslb.net.clock import mono_s
 class DemoState:
     """The state shared by the steps of a scenario."""
 
-    members: DemoCluster
+    cluster: DemoCluster
     endpoints: list[DemoWebServer]
     nursery: trio.Nursery
     output: DemoOutput
@@ -56,11 +56,11 @@ class DemoState:
         """Send an operator's command to the leader, and print the response."""
         self.output.print_step(title)
         command = {"kind": kind, "subjects": subjects, "reason": reason}
-        leader = await self.members.wait_for_leader()
+        leader = await self.cluster.wait_for_leader()
         try:
             self.output.print_result(*(await leader.call_api("/commands", command))["sentences"])
-        except DnslbError as refusal:
-            self.output.print_result(f"refused: {refusal}")
+        except DnslbError as error:
+            self.output.print_result(f"refused: {error}")
 
 
 # ----------------------------------------------------------------------------- endpoints and agents
@@ -77,7 +77,7 @@ async def recover_endpoint(demo: DemoState) -> None:
 
 
 async def break_agent_network(demo: DemoState) -> None:
-    member = demo.members.members[2]
+    member = demo.cluster.members[2]
     demo.output.print_step(f"agent {member.name} loses its network, and sees all endpoints as down")
     for endpoint in demo.endpoints:
         endpoint.blocked_agents.add(member.agent_number)
@@ -86,12 +86,12 @@ async def break_agent_network(demo: DemoState) -> None:
 
 
 async def restore_agent_network(demo: DemoState) -> None:
-    demo.output.print_step(f"the network of {demo.members.members[2].name} is restored")
+    demo.output.print_step(f"the network of {demo.cluster.members[2].name} is restored")
     for endpoint in demo.endpoints:
         endpoint.blocked_agents.clear()
 
 
-async def drain(demo: DemoState) -> None:
+async def drain_endpoint(demo: DemoState) -> None:
     address = demo.endpoints[0].address
     title = f'the operator runs: dnslbctl drain {address} --reason "new disk"'
     await demo.send_command(title, "drain", address, reason="new disk")
@@ -108,11 +108,11 @@ async def cut_power(demo: DemoState) -> None:
     )
 
 
-async def approve(demo: DemoState) -> None:
-    changes = await (await demo.members.wait_for_leader()).call_api("/changes")
-    if ids := [change["id"] for change in changes if change["state"] == "held"]:
-        title = f"the operator runs: dnslbctl approve {' '.join(ids)}"
-        await demo.send_command(title, "approve", *ids)
+async def approve_held_changes(demo: DemoState) -> None:
+    changes = await (await demo.cluster.wait_for_leader()).call_api("/changes")
+    if held_ids := [change["id"] for change in changes if change["state"] == "held"]:
+        title = f"the operator runs: dnslbctl approve {' '.join(held_ids)}"
+        await demo.send_command(title, "approve", *held_ids)
 
 
 async def restore_power(demo: DemoState) -> None:
@@ -123,13 +123,13 @@ async def restore_power(demo: DemoState) -> None:
 
 
 async def kill_leader(demo: DemoState) -> None:
-    leader, endpoint = await demo.members.wait_for_leader(), demo.endpoints[2]
+    leader, endpoint = await demo.cluster.wait_for_leader(), demo.endpoints[2]
     demo.crash_endpoints(
         f"the leader, {leader.name}, is killed (kill -9), and {endpoint.address} crashes", endpoint
     )
     leader.kill()
     demo.killed_member = leader
-    successor = await demo.members.wait_for_leader()
+    successor = await demo.cluster.wait_for_leader()
     demo.output.print_result(f"{successor.name} is the new leader")
 
 
@@ -149,12 +149,12 @@ async def freeze_leader(demo: DemoState) -> None:
     """Freeze the leader while an endpoint fails, and show that it writes no stale records on
     resuming.
     """
-    leader, endpoint = await demo.members.wait_for_leader(), demo.endpoints[3]
+    leader, endpoint = await demo.cluster.wait_for_leader(), demo.endpoints[3]
     demo.crash_endpoints(
         f"the leader, {leader.name}, freezes (SIGSTOP), and {endpoint.address} crashes", endpoint
     )
     leader.send_signal(signal.SIGSTOP)
-    successor = await demo.members.wait_for_leader(skip=leader)
+    successor = await demo.cluster.wait_for_leader(skip=leader)
     demo.output.print_result(f"{successor.name} is the new leader")
     await trio.sleep(6)
     demo.output.print_step(f"{leader.name} resumes, unaware that it is no longer the leader")
@@ -169,9 +169,9 @@ async def freeze_leader(demo: DemoState) -> None:
 
 
 async def transfer_leadership(demo: DemoState) -> None:
-    leader = await demo.members.wait_for_leader()
+    leader = await demo.cluster.wait_for_leader()
     demo.output.print_step("the operator runs: dnslbctl raft leadership-transfer")
-    reply = await demo.members.run_raft_command(leader, "leadership_transfer")
+    reply = await demo.cluster.run_raft_command(leader, "leadership_transfer")
     demo.output.print_result(f"{reply['id']} is now the leader (term {reply['term']})")
 
 
@@ -183,9 +183,9 @@ class DemoScenario(NamedTuple):
 
     steps: tuple[tuple[float, Step], ...]
     """The steps, each with its offset in seconds from the start of a round."""
-    round_s: float
+    round_duration_s: float
     max_withdraw: str
-    advice: str
+    console_hint: str
     """A hint on what to watch for in the console."""
 
 
@@ -195,10 +195,10 @@ ENDPOINT_SCENARIO = DemoScenario(
         (8.0, recover_endpoint),
         (15.0, break_agent_network),
         (20.0, restore_agent_network),
-        (23.0, drain),
+        (23.0, drain_endpoint),
         (28.0, clear_drain),
         (33.0, cut_power),
-        (40.0, approve),
+        (40.0, approve_held_changes),
         (45.0, restore_power),
     ),
     60.0,
@@ -226,10 +226,10 @@ async def _add_members_after_first_record(demo: DemoState) -> None:
     New agents have no vote until they report, so adding them earlier would delay the first record.
     """
     await demo.first_publish.wait()
-    await demo.members.add_other_members()
+    await demo.cluster.add_other_members()
 
 
-async def run_scenario(demo: DemoState, script: DemoScenario) -> None:
+async def run_scenario(demo: DemoState, scenario: DemoScenario) -> None:
     """Run the demo's scenario repeatedly.
 
     The first step runs while the other members are still joining the cluster; all later steps wait
@@ -238,12 +238,12 @@ async def run_scenario(demo: DemoState, script: DemoScenario) -> None:
     start_mono = mono_s()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_add_members_after_first_record, demo)
-        await trio.sleep_until(start_mono + script.steps[0][0])
-        await script.steps[0][1](demo)
-    steps = script.steps[1:]
+        await trio.sleep_until(start_mono + scenario.steps[0][0])
+        await scenario.steps[0][1](demo)
+    steps = scenario.steps[1:]
     while True:
         for offset_s, action in steps:
             await trio.sleep_until(start_mono + offset_s)
             await action(demo)
-        start_mono = max(start_mono + script.round_s, mono_s())
-        steps = script.steps
+        start_mono = max(start_mono + scenario.round_duration_s, mono_s())
+        steps = scenario.steps

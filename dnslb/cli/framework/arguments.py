@@ -30,7 +30,7 @@ class Arguments:
 
     args: tuple[str, ...]
     """The positional arguments."""
-    flags: tuple[str, ...]
+    daemon_flags: tuple[str, ...]
     """The daemon's flags as they were typed, to pass on to `load_config`."""
     _values: SettingValues
     _option_counts: Mapping[str, int]
@@ -81,29 +81,29 @@ def parse_arguments(
 
     Raises `DnslbError` for invalid arguments.
     """
-    own = {option.name: option for option in options}
-    known_flags = {**FLAGS_BY_NAME, **own} if of_daemon else own
-    positionals, flags = list[str](), list[str]()
+    by_name = {option.name: option for option in options}
+    known_flags = {**FLAGS_BY_NAME, **by_name} if of_daemon else by_name
+    positionals, daemon_flags = list[str](), list[str]()
     flag_errors: list[Problem] = []
     texts: dict[str, list[str]] = {}
     for argument in scan_arguments(argv, known_flags):
-        if argument.name in own:
+        if argument.name in by_name:
             if argument.value == "" and allow_empty:
                 continue
             if not argument.value:
                 raise DnslbError(f"{argument.written_name} needs a value\nusage: {usage}")
             texts.setdefault(argument.name, []).append(argument.value)
         elif argument.flag is not None or (defer_errors and not argument.name):
-            flags += argument.raw_args
+            daemon_flags += argument.raw_args
         elif not argument.name:
             positionals += argument.raw_args
         elif defer_errors:
             flag_errors.append(Problem(COMMAND_LINE, unknown_flag_error(argument, known_flags)))
         else:
             raise DnslbError(unknown_flag_error(argument, known_flags, f"\nusage: {usage}"))
-    values, findings = SettingValues(), ProblemCollector()
+    values, problems = SettingValues(), ProblemCollector()
     for name, raw_values in texts.items():
-        read_value(own[name], RawValue(tuple(raw_values), FromFlag(name)), values, {}, findings)
-    findings.raise_if_fatal()
-    counts = {name: len(items) for name, items in texts.items() if own[name].kind.split is None}
-    return Arguments(tuple(positionals), tuple(flags), values, counts, tuple(flag_errors))
+        read_value(by_name[name], RawValue(tuple(raw_values), FromFlag(name)), values, {}, problems)
+    problems.raise_if_errors()
+    counts = {name: len(items) for name, items in texts.items() if by_name[name].kind.split is None}
+    return Arguments(tuple(positionals), tuple(daemon_flags), values, counts, tuple(flag_errors))

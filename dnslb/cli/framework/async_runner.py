@@ -21,9 +21,9 @@ def run_async(async_fn: Callable[[], Awaitable[T]]) -> T:
     try:
         return trio.run(async_fn)
     except BaseExceptionGroup as group:
-        leaves = list(leaf_exceptions(group))
-        if any(isinstance(leaf, KeyboardInterrupt) for leaf in leaves):
+        leaf_errors = list(leaf_exceptions(group))
+        if any(isinstance(leaf, KeyboardInterrupt) for leaf in leaf_errors):
             raise KeyboardInterrupt from group
-        if all(isinstance(leaf, DnslbError | BrokenPipeError) for leaf in leaves):
-            raise leaves[0] from group
+        if all(isinstance(leaf, DnslbError | BrokenPipeError) for leaf in leaf_errors):
+            raise leaf_errors[0] from group
         raise

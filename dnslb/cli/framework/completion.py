@@ -30,21 +30,21 @@ def run(argv: Sequence[str]) -> int:
 def print_candidates(argv: Sequence[str]) -> int:
     """Serve ``dnslb __complete line TEXT`` (bash) and ``dnslb __complete words WORD...``."""
     words = split_line(" ".join(argv[1:])) if argv[:1] == ["line"] else argv[1:]
-    for candidate in candidates(words):
+    for candidate in completion_candidates(words):
         print(candidate)
     return 0
 
 
-def candidates(words: Sequence[str]) -> list[str]:
+def completion_candidates(words: Sequence[str]) -> list[str]:
     """Return the completions of the last word, some followed by a tab and a description."""
     *prior_words, word = words or [""]
-    choices = _completions(prior_words[1:] if prior_words[:1] == ["help"] else prior_words, word)
+    choices = _all_candidates(prior_words[1:] if prior_words[:1] == ["help"] else prior_words, word)
     if FILES in choices:
         return [FILES]
     return [f"{name}\t{text}".rstrip() for name, text in choices.items() if name.startswith(word)]
 
 
-def _completions(prior_words: Sequence[str], word: str) -> Mapping[str, str]:
+def _all_candidates(prior_words: Sequence[str], word: str) -> Mapping[str, str]:
     """Return everything that may follow ``prior_words``, with descriptions."""
     if not word.startswith("-"):
         if not prior_words:
@@ -58,16 +58,16 @@ def _completions(prior_words: Sequence[str], word: str) -> Mapping[str, str]:
         return {}
     arguments = list(scan_arguments(page_args, page.flags))
     if arguments and (flag := arguments[-1].flag) is not None and arguments[-1].value is None:
-        return _values(flag, "")
+        return _choices(flag, "")
     if word.startswith("-") and "=" in word:
         [current_arg] = scan_arguments([word], page.flags)
-        return _values(current_arg.flag, word.partition("=")[0] + "=") if current_arg.flag else {}
+        return _choices(current_arg.flag, word.partition("=")[0] + "=") if current_arg.flag else {}
     if word.startswith("-"):
-        return _flags(page, word)
-    return _arguments(page, page_args)
+        return _flag_candidates(page, word)
+    return _positional_candidates(page, page_args)
 
 
-def _arguments(page: HelpPage, page_args: Sequence[str]) -> dict[str, str]:
+def _positional_candidates(page: HelpPage, page_args: Sequence[str]) -> dict[str, str]:
     """Return the candidates for a command's next positional argument."""
     if page is COMPLETION:
         return {} if page_args else dict.fromkeys(SHELLS, "")
@@ -76,7 +76,7 @@ def _arguments(page: HelpPage, page_args: Sequence[str]) -> dict[str, str]:
     return {FILES: ""} if takes_file else {}
 
 
-def _flags(page: HelpPage, word: str) -> dict[str, str]:
+def _flag_candidates(page: HelpPage, word: str) -> dict[str, str]:
     """Return the flags of a command, with a single dash if ``word`` was typed that way."""
     choices = {format_flag(name): flag.help.splitlines()[0] for name, flag in page.flags.items()}
     choices["--help"] = "show the help"
@@ -85,7 +85,7 @@ def _flags(page: HelpPage, word: str) -> dict[str, str]:
     return {f"-{name.lstrip('-')}": text for name, text in choices.items()}
 
 
-def _values(flag: Flag[Any], prefix: str) -> dict[str, str]:
+def _choices(flag: Flag[Any], prefix: str) -> dict[str, str]:
     """Return the completions for a flag's value: file names if it takes a path, or else its fixed
     choices.
     """

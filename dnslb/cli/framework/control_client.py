@@ -26,7 +26,7 @@ class DaemonNotRunning(LocalError):
 class ControlResponse(NamedTuple):
     """A control API response: the decoded JSON body, and the headers with lower-case names."""
 
-    value: Any
+    body: Any
     headers: Mapping[str, str]
 
 
@@ -62,20 +62,20 @@ async def call_control_api(socket: Path, path: str, body: object = None) -> Cont
         ) from error
     except (OSError, trio.BrokenResourceError) as error:
         cause = error if isinstance(error, OSError) else error.__cause__
-        why = (cause.strerror if isinstance(cause, OSError) else None) or str(error)
-        raise LocalError(f"the connection to dnslb at {socket} failed ({why.lower()})") from error
+        msg = (cause.strerror if isinstance(cause, OSError) else None) or str(error)
+        raise LocalError(f"the connection to dnslb at {socket} failed ({msg.lower()})") from error
     return _parse_response(bytes(response), socket)
 
 
 def _parse_response(response: bytes, socket: Path) -> ControlResponse:
     header_block, _, content = response.partition(b"\r\n\r\n")
-    status, *lines = header_block.decode("latin-1").split("\r\n")
-    pairs = (line.partition(":") for line in lines)
-    headers = {name.strip().lower(): value.strip() for name, _, value in pairs}
+    status_line, *header_lines = header_block.decode("latin-1").split("\r\n")
+    header_parts = (line.partition(":") for line in header_lines)
+    headers = {name.strip().lower(): value.strip() for name, _, value in header_parts}
     try:
-        value = json.loads(content)
+        body = json.loads(content)
     except ValueError as error:
         raise LocalError(f"dnslb at {socket} sent an incomplete response") from error
-    if status.split(" ")[1:2] != ["200"]:
-        raise CommandRefused(str(value.get("error") or " ".join(value["sentences"])))
-    return ControlResponse(value, headers)
+    if status_line.split(" ")[1:2] != ["200"]:
+        raise CommandRefused(str(body.get("error") or " ".join(body["sentences"])))
+    return ControlResponse(body, headers)

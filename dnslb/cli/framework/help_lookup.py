@@ -8,7 +8,7 @@ from pathlib import Path
 
 from dnslb.agent.options import HELP_PAGE as AGENT
 from dnslb.cli.framework import help_pages as pages
-from dnslb.config.help_page_format import DAEMON_FLAGS_NOTE, HelpPage, two_columns
+from dnslb.config.help_page_format import DAEMON_FLAGS_NOTE, HelpPage, format_two_columns
 from dnslb.config.reference import help_lines
 from dnslb.config.syntax.arguments import scan_arguments
 
@@ -16,23 +16,23 @@ SUMMARY = "DNS failover controller that keeps only healthy endpoints in DNS"
 PAGES = {
     page.name: page
     for page in (
-        pages.RUN,
-        pages.INIT,
-        pages.CHECK,
+        pages.RUN_PAGE,
+        pages.INIT_PAGE,
+        pages.CHECK_PAGE,
         pages.CHECK_PROVIDER,
-        pages.PLAN,
+        pages.PLAN_PAGE,
         pages.SIMULATE_PAGE,
         pages.REPLAY_PAGE,
         pages.DEMO_PAGE,
         AGENT,
-        pages.CLUSTER,
+        pages.CLUSTER_PAGE,
         pages.CLUSTER_NEW_PAGE,
         pages.CLUSTER_JOIN_PAGE,
         pages.CLUSTER_ADD,
         pages.CLUSTER_RENEW_PAGE,
         pages.CLUSTER_MOVE_PAGE,
         pages.CLUSTER_REMOVE_PAGE,
-        pages.PKI,
+        pages.PKI_PAGE,
         pages.PKI_INIT_PAGE,
         pages.PKI_ISSUE_PAGE,
         pages.ADOPT_PAGE,
@@ -66,7 +66,7 @@ def find_page(argv: Sequence[str]) -> tuple[HelpPage | None, list[str]]:
     """Return the page of the command that ``argv`` starts with, and the remaining arguments."""
     command, *arguments = argv or [""]
     if command.startswith("-"):
-        return pages.RUN, list(argv)
+        return pages.RUN_PAGE, list(argv)
     subpages = subcommands(command)
     if arguments and arguments[0] in subpages:
         return subpages[arguments[0]], arguments[1:]
@@ -77,11 +77,11 @@ def requested_help(argv: Sequence[str]) -> str | None:
     """Return the help text that a command line asks for, or None if it asks for none."""
     if argv[0] in ("help", "-h", "-help", "--help"):
         page, _ = find_page([word for word in argv[1:] if not word.startswith("-")])
-        return overview() if page is None else render(page)
+        return render_overview() if page is None else render_help(page)
     page, page_args = find_page(argv)
     if page is None:
         return None
-    if page is pages.RUN:
+    if page is pages.RUN_PAGE:
         # Parse the flags instead of searching for "-h", which could be a flag's value, such as a
         # password.
         has_flag = any(arg.name in ("h", "help") for arg in scan_arguments(page_args, page.flags))
@@ -90,7 +90,7 @@ def requested_help(argv: Sequence[str]) -> str | None:
     # A "help" after a subcommand that takes names is not a request for help: it may be the name of
     # a certificate, host or zone.
     has_word = argv[1:2] == ["help"] or (page_args[:1] == ["help"] and page.positionals != "names")
-    return render(page) if has_flag or (has_word and not argv[0].startswith("-")) else None
+    return render_help(page) if has_flag or (has_word and not argv[0].startswith("-")) else None
 
 
 def find_manual() -> Path | None:
@@ -106,14 +106,14 @@ def find_manual() -> Path | None:
     return None
 
 
-def overview() -> str:
+def render_overview() -> str:
     """Return the text of ``dnslb --help``, which fits a 24-line terminal."""
     return "\n".join(
         [
             "usage: dnslb COMMAND [OPTIONS]",
             f"A {SUMMARY}.",
             "",
-            *two_columns([(page.name, page.summary) for page in top_level_pages()]),
+            *format_two_columns([(page.name, page.summary) for page in top_level_pages()]),
             "",
             "See also: 'dnslb COMMAND --help', 'dnslb run --help' (all settings), and",
             "'dnslb --version'. To inspect or control a running daemon, use dnslbctl.",
@@ -122,11 +122,13 @@ def overview() -> str:
     )
 
 
-def render(page: HelpPage) -> str:
+def render_help(page: HelpPage) -> str:
     """Return the help of a command, including its subcommands or the daemon's flags."""
-    if page is pages.RUN:
+    if page is pages.RUN_PAGE:
         return page.render(help_lines())
-    listing = ["", DAEMON_FLAGS_NOTE] if page.takes_daemon_flags and page is not pages.INIT else []
+    listing = (
+        ["", DAEMON_FLAGS_NOTE] if page.takes_daemon_flags and page is not pages.INIT_PAGE else []
+    )
     if rows := [(subpage.name, subpage.summary) for subpage in subcommands(page.name).values()]:
-        listing += ["", "Subcommands (each has its own --help):", *two_columns(rows)]
+        listing += ["", "Subcommands (each has its own --help):", *format_two_columns(rows)]
     return page.render(listing)

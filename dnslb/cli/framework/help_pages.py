@@ -5,7 +5,7 @@ from __future__ import annotations
 from dnslb.cli.framework import options
 from dnslb.config.help_page_format import HelpPage
 
-RUN = HelpPage(
+RUN_PAGE = HelpPage(
     "run",
     "[--config FILE] [FLAGS]",
     "run the daemon (the default command)",
@@ -18,7 +18,7 @@ RUN = HelpPage(
     ("dnslb run --config dnslb.toml", "dnslb run --config dnslb.toml --dry-run"),
     takes_daemon_flags=True,
 )
-INIT = HelpPage(
+INIT_PAGE = HelpPage(
     "init",
     "NAME[:PORT][/PATH]... [-o FILE] [--owner-id ID] [PROVIDER FLAGS]",
     "generate a configuration from existing DNS records",
@@ -30,11 +30,11 @@ INIT = HelpPage(
     "service, give NAME:PORT. To choose the DNS provider yourself, give --provider and its flags "
     "(see 'dnslb run --help').",
     ("dnslb init www.example.org mail.example.org:25 -o dnslb.toml",),
-    (options.OUTPUT, options.INIT_OWNER_ID),
+    (options.OUT_FLAG, options.INIT_OWNER_ID_FLAG),
     takes_daemon_flags=True,
     positionals="names",
 )
-CHECK = HelpPage(
+CHECK_PAGE = HelpPage(
     "check",
     "[--config FILE] [--offline] [--json]",
     "validate a configuration, and check its endpoints once",
@@ -56,7 +56,7 @@ CHECK_PROVIDER = HelpPage(
     (options.CONFIG, options.CANARY_FLAG, options.JSON_FLAG),
     takes_daemon_flags=True,
 )
-PLAN = HelpPage(
+PLAN_PAGE = HelpPage(
     "plan",
     "--config FILE [[--json] [--check] | --apply ID]",
     "preview the DNS changes that a configuration would make",
@@ -102,9 +102,9 @@ DEMO_PAGE = HelpPage(
     "Run three dnslb daemons and four web servers on loopback, and watch DNS change as servers "
     "fail and recover. The demo needs no privileges, and writes only to a temporary directory.",
     ("dnslb demo", "dnslb demo --cluster"),
-    (options.DURATION_S, options.PLAIN_FLAG, options.CLUSTER),
+    (options.DURATION_S, options.PLAIN_FLAG, options.CLUSTER_FLAG),
 )
-CLUSTER = HelpPage(
+CLUSTER_PAGE = HelpPage(
     "cluster",
     "COMMAND [OPTIONS]",
     "set up and maintain the hosts of a Raft cluster",
@@ -124,7 +124,7 @@ CLUSTER_NEW_PAGE = HelpPage(
     "directory. A host file bundles that host's configuration, certificate and private keys. Copy "
     "it only to its own host, and run 'dnslb cluster join' there.",
     ("dnslb cluster new a=10.0.0.1 b=10.0.0.2 c=10.0.0.3 --config dnslb.toml",),
-    (options.SHARED_CONFIG, options.AGENTS, options.CLUSTER_DIRECTORY),
+    (options.SHARED_CONFIG_FLAG, options.AGENT_FLAG, options.CLUSTER_DIRECTORY),
     positionals="names",
 )
 CLUSTER_JOIN_PAGE = HelpPage(
@@ -135,7 +135,7 @@ CLUSTER_JOIN_PAGE = HelpPage(
     "service. If this host is already set up with that ID, only its certificates are renewed; its "
     "configuration and secrets are kept.",
     ("sudo dnslb cluster join a.dnslb",),
-    (options.LISTEN, options.INSTALL_DIRECTORY),
+    (options.LISTEN_FLAG, options.INSTALL_DIR_FLAG),
     positionals="files",
 )
 CLUSTER_ADD = HelpPage(
@@ -155,7 +155,7 @@ CLUSTER_RENEW_PAGE = HelpPage(
     "Renew the certificates of the given hosts (default: all). This recreates each host's file "
     "(ID.dnslb); install it on that host with 'dnslb cluster join'.",
     ("dnslb cluster renew", "dnslb cluster renew a"),
-    (options.SHARED_CONFIG, options.CLUSTER_DIRECTORY),
+    (options.SHARED_CONFIG_FLAG, options.CLUSTER_DIRECTORY),
     positionals="names",
 )
 CLUSTER_MOVE_PAGE = HelpPage(
@@ -178,7 +178,7 @@ CLUSTER_REMOVE_PAGE = HelpPage(
     (options.CLUSTER_DIRECTORY,),
     positionals="names",
 )
-PKI = HelpPage(
+PKI_PAGE = HelpPage(
     "pki",
     "COMMAND [OPTIONS]",
     "create a CA, and issue TLS certificates",
@@ -193,7 +193,7 @@ PKI_INIT_PAGE = HelpPage(
     "Create a certificate authority: ca.crt and ca.key. Keep ca.key private, since anyone who has "
     "it can issue certificates for any role.",
     ("dnslb pki init --dir pki",),
-    (options.PKI_DIRECTORY, options.CA_VALID_DAYS),
+    (options.PKI_DIRECTORY, options.CA_DAYS_FLAG),
 )
 PKI_ISSUE_PAGE = HelpPage(
     "pki issue",
@@ -205,7 +205,7 @@ PKI_ISSUE_PAGE = HelpPage(
         "dnslb pki issue fra-1 --role member --host 10.0.0.1",
         "dnslb pki issue oncall --role operator",
     ),
-    (options.ROLE, options.HOSTS, options.PKI_DIRECTORY, options.VALID_DAYS),
+    (options.ROLE_FLAG, options.HOST_FLAG, options.PKI_DIRECTORY, options.VALID_DAYS_FLAG),
     positionals="names",
 )
 ADOPT_PAGE = HelpPage(
@@ -250,7 +250,7 @@ CONFIG_CONVERT_PAGE = HelpPage(
     "has changed. Flags and environment variables need no conversion. The output may contain "
     "passwords, so -o creates a file that only you can read.",
     ("dnslb config convert dnslb.yaml -o dnslb.toml",),
-    (options.OUTPUT, options.CONVERT_OWNER_ID),
+    (options.OUT_FLAG, options.CONVERT_OWNER_FLAG),
     positionals="files",
 )
 RAFT_RECOVER_PAGE = HelpPage(

@@ -31,16 +31,16 @@ CONFIG: Flag[Path | None] = Flag("cfg", _FILE, None, "the configuration file of 
 JSON_FLAG: Flag[bool] = Flag("json", SWITCH, False, "print the result as JSON")
 
 # Options of `init` and `config convert`.
-OUTPUT: Flag[Path | None] = Flag(
+OUT_FLAG: Flag[Path | None] = Flag(
     "o", _FILE, None, "write to FILE instead of standard output; never overwrites a configuration"
 )
-INIT_OWNER_ID: Flag[str | None] = Flag(
+INIT_OWNER_ID_FLAG: Flag[str | None] = Flag(
     "owner-id",
     TEXT.with_placeholder("ID"),
     None,
     "owner id for the ownership marker (default: the one in the zone's marker, else the zone name)",
 )
-CONVERT_OWNER_ID: Flag[str | None] = Flag(
+CONVERT_OWNER_FLAG: Flag[str | None] = Flag(
     "owner-id",
     NAME.with_placeholder("ID"),
     None,
@@ -94,7 +94,7 @@ DURATION_S: Flag[float] = Flag(
     "how long to run, in seconds (default: 60)",
 )
 PLAIN_FLAG: Flag[bool] = Flag("plain", SWITCH, False, "no colours or line wrapping")
-CLUSTER: Flag[bool] = Flag(
+CLUSTER_FLAG: Flag[bool] = Flag(
     "cluster", SWITCH, False, "demonstrate what happens when the cluster's leader fails"
 )
 
@@ -120,7 +120,7 @@ DRY_RUN: Flag[bool] = Flag("dry-run", SWITCH, False, "show what would be done, a
 """The --dry-run flag, declared here only for the help pages; `load_config` parses it."""
 
 # Options of `pki`.
-ROLE: Flag[Role | None] = Flag(
+ROLE_FLAG: Flag[Role | None] = Flag(
     "role",
     choice(*ROLES).with_placeholder("ROLE"),
     None,
@@ -129,7 +129,7 @@ ROLE: Flag[Role | None] = Flag(
     "viewer: a dnslbctl user with read-only access\n"
     "agent: a health check agent; NAME is its --name",
 )
-HOSTS: Flag[tuple[str, ...]] = Flag(
+HOST_FLAG: Flag[tuple[str, ...]] = Flag(
     "host", repeated(HOST), (), "a host name or IP address of the member; repeatable"
 )
 PKI_DIRECTORY: Flag[Path] = Flag(
@@ -138,19 +138,19 @@ PKI_DIRECTORY: Flag[Path] = Flag(
     DEFAULT_PKI_DIRECTORY,
     f"directory of the CA and its certificates (default: {DEFAULT_PKI_DIRECTORY})",
 )
-VALID_DAYS: Flag[int | None] = Flag(
+VALID_DAYS_FLAG: Flag[int | None] = Flag(
     "days", integer(1, CA_DAYS), None, f"days until the certificate expires (default: {CERT_DAYS})"
 )
-CA_VALID_DAYS = replace(VALID_DAYS, help=f"days until the CA expires (default: {CA_DAYS})")
+CA_DAYS_FLAG = replace(VALID_DAYS_FLAG, help=f"days until the CA expires (default: {CA_DAYS})")
 
 # Options of `cluster`.
-SHARED_CONFIG: Flag[Path | None] = Flag(
+SHARED_CONFIG_FLAG: Flag[Path | None] = Flag(
     "cfg",
     _FILE,
     None,
     "the configuration that all members share; remembered for later cluster commands",
 )
-AGENTS: Flag[tuple[str, ...]] = Flag(
+AGENT_FLAG: Flag[tuple[str, ...]] = Flag(
     "agent",
     repeated(TEXT.with_placeholder("ID=HOST")),
     (),
@@ -162,13 +162,13 @@ CLUSTER_DIRECTORY: Flag[Path] = Flag(
     DEFAULT_PKI_DIRECTORY,
     f"directory of the CA and cluster.json (default: {DEFAULT_PKI_DIRECTORY})",
 )
-LISTEN: Flag[str | None] = Flag(
+LISTEN_FLAG: Flag[str | None] = Flag(
     "listen",
     TEXT.with_placeholder("HOST[:PORT]"),
     None,
     "the local address of this host, if it is behind NAT",
 )
-INSTALL_DIRECTORY: Flag[Path | None] = Flag(
+INSTALL_DIR_FLAG: Flag[Path | None] = Flag(
     "dir",
     _DIRECTORY,
     None,

@@ -52,7 +52,7 @@ def load_command_config(
     return config
 
 
-def provider_configs(config: Config) -> tuple[Config, ...]:
+def require_providers(config: Config) -> tuple[Config, ...]:
     """Return one configuration per provider. Raises `DnslbError` if no provider is configured."""
     if not config.provider_configs:
         raise DnslbError("this command needs a DNS provider, but none is configured")
@@ -64,7 +64,7 @@ def provider_configs_for(config: Config, name: str) -> list[Config]:
 
     Raises `DnslbError` if there is none.
     """
-    provider_configs(config)
+    require_providers(config)
     if not (configs := config.providers_for(name)):
         raise DnslbError(f"no provider has a zone for {name} (configured: {config.provider_text})")
     return configs
@@ -82,7 +82,7 @@ def sole_provider_config_for(config: Config, name: str) -> Config:
     return configs[0]
 
 
-def with_provider(
+def call_provider(
     config: Config, action: Callable[[ProviderBundle, Clock], Awaitable[T]], *, limit_s: float
 ) -> T:
     """Open the single provider of ``config``, run ``action`` with it, and close it.
@@ -90,9 +90,9 @@ def with_provider(
     Raises `DnslbError` if the work fails or takes longer than ``limit_s``.
     """
 
-    async def run() -> T:
+    async def run_action() -> T:
         clock = Clock()
-        bundle = factory.make_provider_bundle(config, clock, beside=True)
+        bundle = factory.make_provider_bundle(config, clock, may_share_state=True)
         try:
             with trio.fail_after(limit_s):
                 return await action(bundle, clock)
@@ -104,17 +104,17 @@ def with_provider(
             with trio.move_on_after(CLOSE_S_MAX, shield=True):
                 await bundle.aclose()
 
-    return run_async(run)
+    return run_async(run_action)
 
 
-def prompt_operator(question: str, advice: str) -> str:
+def prompt_operator(question: str, flag_hint: str) -> str:
     """Prompt the operator, and return the line typed.
 
-    Without a terminal, raises a `DnslbError` that suggests the option ``advice``.
+    Without a terminal, raises a `DnslbError` that suggests the option ``flag_hint``.
     """
     if not sys.stdin.isatty():
         raise DnslbError(
-            f"cannot ask for confirmation without a terminal: use {advice}; nothing was changed"
+            f"cannot ask for confirmation without a terminal: use {flag_hint}; nothing was changed"
         )
     try:
         return input(f"{question}: ").strip()

@@ -23,7 +23,7 @@ from dnslb.journal.queries import JournalArchive
 from dnslb.journal.reader import translate_read_errors
 from dnslb.journal.replay import SkippedFile, replay
 from dnslb.journal.what_if.config import simulate_what_if
-from dnslb.journal.what_if.diff import ChangeComparison, compare
+from dnslb.journal.what_if.diff import ChangeComparison, compare_changes
 from dnslb.model.current_time import Now
 from dnslb.model.state.decision_settings import Settings
 from dnslb.net.clock import wall_s
@@ -48,10 +48,10 @@ def run(argv: Sequence[str]) -> int:
         directory, settings = _journal_and_settings(arguments)
         if arguments[EXACT]:
             return _replay_exactly(directory)
-        return _replay(directory, settings, arguments)
+        return _replay_what_if(directory, settings, arguments)
 
 
-def _replay(directory: Path, settings: Settings | None, arguments: Arguments) -> int:
+def _replay_what_if(directory: Path, settings: Settings | None, arguments: Arguments) -> int:
     archive = JournalArchive(directory)
     earliest_wall = since_wall = archive.earliest_complete_time()
     if arguments[SINCE_FLAG] or not arguments[JOURNAL_FLAG]:
@@ -63,13 +63,13 @@ def _replay(directory: Path, settings: Settings | None, arguments: Arguments) ->
         )
         since_wall = earliest_wall
     simulation = simulate_what_if(archive, settings, max(earliest_wall, since_wall - _WARM_UP_S))
-    changes = [change for change in simulation.real if (change.applied_wall or 0.0) > since_wall]
+    changes = [change for change in simulation.history if (change.applied_wall or 0.0) > since_wall]
     known = [change for change in changes if not simulation.was_inactive_during(change)]
-    comparisons = compare(
-        known, [change for change in simulation.simulated if change.wall > since_wall]
+    comparisons = compare_changes(
+        known, [change for change in simulation.simulated_changes if change.wall > since_wall]
     )
     if arguments[JSON_FLAG]:
-        print(json.dumps([_row_to_json(row) for row in comparisons]))
+        print(json.dumps([_comparison_to_json(comparison) for comparison in comparisons]))
     else:
         _print_comparison(comparisons, since_wall)
     if skipped_count := len(changes) - len(known):
@@ -78,7 +78,7 @@ def _replay(directory: Path, settings: Settings | None, arguments: Arguments) ->
             "running at the time, or too few agents had reported",
             file=sys.stderr,
         )
-    return 2 if any(row.delay_s is None for row in comparisons) else 0
+    return 2 if any(comparison.delay_s is None for comparison in comparisons) else 0
 
 
 def _journal_and_settings(arguments: Arguments) -> tuple[Path, Settings | None]:
@@ -86,13 +86,13 @@ def _journal_and_settings(arguments: Arguments) -> tuple[Path, Settings | None]:
     journal_dir = arguments[JOURNAL_FLAG]
     if journal_dir is not None and not list_journal_files(journal_dir):
         raise DnslbError(f"{journal_dir} contains no journal files (such as 00000001.jsonl.gz)")
-    if journal_dir is not None and not arguments.flags:
+    if journal_dir is not None and not arguments.daemon_flags:
         return journal_dir, None
-    config = load_command_config(arguments.flags)
-    return journal_dir or existing_journal(config), config.to_settings()
+    config = load_command_config(arguments.daemon_flags)
+    return journal_dir or require_journal_dir(config), config.to_settings()
 
 
-def existing_journal(config: Config) -> Path:
+def require_journal_dir(config: Config) -> Path:
     """Return the directory of the daemon's journal. Raises `DnslbError` if there is no journal."""
     directory = config.state_dir / DIRECTORY
     if not list_journal_files(directory):
@@ -114,68 +114,68 @@ def _parse_since(since: str) -> float:
 
 def _replay_exactly(directory: Path) -> int:
     """Compare each replayed decision with the recorded one, and return 2 if one differs."""
-    count, is_reworded = 0, False
+    decision_count, is_reworded = 0, False
     old_filter, new_filter = DecisionFilter(), DecisionFilter()
     skipped_files: list[SkippedFile] = []
-    for part in replay(directory):
-        if isinstance(part, SkippedFile):
-            skipped_files.append(part)
+    for step in replay(directory):
+        if isinstance(step, SkippedFile):
+            skipped_files.append(step)
             continue
-        recorded, again = old_filter.decisions(part.recorded), new_filter.decisions(part.actual)
-        if again != recorded:
+        recorded, replayed = old_filter.decisions(step.recorded), new_filter.decisions(step.actual)
+        if replayed != recorded:
             print(
-                f"{to_time(part.wall)}: first difference, after "
-                f"{plural(count, 'identical decision')}"
+                f"{to_time(step.wall)}: first difference, after "
+                f"{plural(decision_count, 'identical decision')}"
             )
-            for line in part.recorded:
-                if line not in part.actual:
+            for line in step.recorded:
+                if line not in step.actual:
                     print(f"- {line.decode()}")
-            for line in part.actual:
-                if line not in part.recorded:
+            for line in step.actual:
+                if line not in step.recorded:
                     print(f"+ {line.decode()}")
             return 2
-        count += len(part.actual)
-        is_reworded |= part.actual != part.recorded
-    for file in skipped_files:
-        print(f"dnslb: skipped {file.path.name}: {file.reason}", file=sys.stderr)
-    if not count:
+        decision_count += len(step.actual)
+        is_reworded |= step.actual != step.recorded
+    for skipped_file in skipped_files:
+        print(f"dnslb: skipped {skipped_file.path.name}: {skipped_file.reason}", file=sys.stderr)
+    if not decision_count:
         raise DnslbError(
             "--exact needs a journal that includes a daemon startup; omit --exact to compare "
             "only the DNS changes"
         )
     qualifier = "apart from wording" if is_reworded else "byte for byte"
-    print(f"replayed {plural(count, 'decision')}; each matches the journal, {qualifier}")
+    print(f"replayed {plural(decision_count, 'decision')}; each matches the journal, {qualifier}")
     return 0
 
 
-def _row_to_json(row: ChangeComparison) -> dict[str, object]:
-    real_wall, replay_wall = row.real_wall, row.replay_wall
+def _comparison_to_json(comparison: ChangeComparison) -> dict[str, object]:
+    real_wall, replay_wall = comparison.real_wall, comparison.replay_wall
     return {
-        "name": row.key.name,
-        "type": row.key.rtype,
-        "before": list(row.before),
-        "after": list(row.after),
+        "name": comparison.key.name,
+        "type": comparison.key.rtype,
+        "before": list(comparison.before),
+        "after": list(comparison.after),
         "real_at": None if real_wall is None else to_time(real_wall),
         "replayed_at": None if replay_wall is None else to_time(replay_wall),
-        "reason": row.reason,
+        "reason": comparison.reason,
     }
 
 
-def _print_comparison(rows: Sequence[ChangeComparison], since_wall: float) -> None:
-    width = max((len(str(row.key)) for row in rows), default=0)
-    if rows:
-        print(f"{'TIME':24}  {'SEEN IN':7}  REPLAY OFFSET  {'RECORD':{width}}  CHANGE")
-    for row in rows:
+def _print_comparison(comparisons: Sequence[ChangeComparison], since_wall: float) -> None:
+    key_width = max((len(str(comparison.key)) for comparison in comparisons), default=0)
+    if comparisons:
+        print(f"{'TIME':24}  {'SEEN IN':7}  REPLAY OFFSET  {'RECORD':{key_width}}  CHANGE")
+    for row in comparisons:
         source = (
             "journal" if row.replay_wall is None else "replay" if row.real_wall is None else "both"
         )
         delay = "" if row.delay_s is None else f"{round(row.delay_s, 1) + 0.0:+.1f} s"
-        change = change_in_past_tense(change_event(row.key, row.reason))
-        change = change.removeprefix(change_event(row.key, ""))
-        print(f"{to_time(row.wall)}  {source:7}  {delay:>13}  {row.key!s:{width}}  {change}")
-    both = sum(None not in (row.real_wall, row.replay_wall) for row in rows)
-    real = sum(row.replay_wall is None for row in rows)
+        summary = change_in_past_tense(change_event(row.key, row.reason))
+        summary = summary.removeprefix(change_event(row.key, ""))
+        print(f"{to_time(row.wall)}  {source:7}  {delay:>13}  {row.key!s:{key_width}}  {summary}")
+    both = sum(None not in (row.real_wall, row.replay_wall) for row in comparisons)
+    real = sum(comparison.replay_wall is None for comparison in comparisons)
     print(
         f"DNS changes since {to_time(since_wall)}: {both} identical, {real} only in the journal, "
-        f"{len(rows) - both - real} only in the replay"
+        f"{len(comparisons) - both - real} only in the replay"
     )

@@ -10,7 +10,7 @@ from dnslb.cli.framework.arguments import parse_arguments
 from dnslb.cli.framework.help_pages import SIMULATE_PAGE
 from dnslb.cli.framework.options import DOWN_FLAG
 from dnslb.cli.framework.provider_access import load_command_config
-from dnslb.cli.history.replay import existing_journal
+from dnslb.cli.history.replay import require_journal_dir
 from dnslb.errors import DnslbError
 from dnslb.journal.failover_time import (
     DetectionTime,
@@ -32,24 +32,24 @@ _WRITES_LOOKBACK_S = 86_400.0
 def run(argv: Sequence[str]) -> int:
     """Run ``dnslb simulate``, and return 2 if DNS would change, else 0. Raises `DnslbError`."""
     arguments = parse_arguments(argv, (DOWN_FLAG,), USAGE)
-    subjects = arguments[DOWN_FLAG]
-    if not subjects:
+    outage_targets = arguments[DOWN_FLAG]
+    if not outage_targets:
         raise DnslbError(f"--down is required\nusage: {USAGE}")
-    config = load_command_config(arguments.flags)
+    config = load_command_config(arguments.daemon_flags)
     now_wall = wall_s()
     with translate_read_errors():
-        archive = JournalArchive(existing_journal(config))
+        archive = JournalArchive(require_journal_dir(config))
         state = archive.state_at(now_wall)
         recent_changes = state.status(now_wall)[0].changes
         update_time = measure_update_time(recent_changes) or measure_update_time(
             archive.changes(now_wall - _WRITES_LOOKBACK_S)
         )
-    outage = simulate_outage(state, now_wall, subjects)
+    outage = simulate_outage(state, now_wall, outage_targets)
     rows = [*_result_rows(outage, update_time)]
-    width = max((len(label) for label, _ in rows), default=0)
-    print(f"If {' and '.join(subjects)} failed now:")
-    for label, sentence in rows:
-        print(f"{label:{width}}  {sentence}")
+    label_width = max((len(label) for label, _ in rows), default=0)
+    print(f"If {' and '.join(outage_targets)} failed now:")
+    for label, description in rows:
+        print(f"{label:{label_width}}  {description}")
     if not outage.changes:
         print("DNS would not change")
         return 0
@@ -60,9 +60,9 @@ def run(argv: Sequence[str]) -> int:
 def _result_rows(
     outage: SimulatedOutage, update_time: DnsUpdateTime | None
 ) -> Iterator[tuple[str, str]]:
-    for change, decided_s in zip(outage.changes, outage.decided_s, strict=True):
-        span = _total_failover_time(outage.detection_time, decided_s, update_time)
-        yield f"after {span}", _describe_change(change.change)
+    for change, decision_s in zip(outage.changes, outage.decision_lags_s, strict=True):
+        failover_time = _total_failover_time(outage.detection_time, decision_s, update_time)
+        yield f"after {failover_time}", _describe_change(change.change)
     for held_change in outage.held_changes:
         yield "held for approval", f"{held_change.key}: {held_change.reason}"
     for alert in outage.alerts:
@@ -71,9 +71,9 @@ def _result_rows(
 
 def _describe_change(change: Change) -> str:
     """Describe a simulated change, e.g. ``192.0.2.1 would be withdrawn from NAME A; WHY``."""
-    before = change.before.values if change.before else ()
-    after = change.after.values if change.after else ()
-    removals, added = [a for a in before if a not in after], [a for a in after if a not in before]
+    old_ips = change.before.values if change.before else ()
+    ips = change.after.values if change.after else ()
+    removals, added = [a for a in old_ips if a not in ips], [a for a in ips if a not in old_ips]
     if removals and added:
         description = f"{join_limited(removals)} would be replaced by {join_limited(added)} in"
     elif removals:
@@ -86,15 +86,15 @@ def _describe_change(change: Change) -> str:
 
 
 def _total_failover_time(
-    detection: DetectionTime | None, decided_s: float, update_time: DnsUpdateTime | None
+    detection_time: DetectionTime | None, decision_s: float, update_time: DnsUpdateTime | None
 ) -> DurationRange:
     """Return the estimated failover time: detection, decision and write.
 
     Unknown parts count as 0.
     """
-    detection_range = DurationRange(0.0, 0.0) if detection is None else detection.overall
-    write = DurationRange(0.0, 0.0) if update_time is None else update_time.span
-    return sum_ranges(detection_range, DurationRange(decided_s, decided_s), write)
+    detection_range = DurationRange(0.0, 0.0) if detection_time is None else detection_time.overall
+    write_range = DurationRange(0.0, 0.0) if update_time is None else update_time.span
+    return sum_ranges(detection_range, DurationRange(decision_s, decision_s), write_range)
 
 
 def _print_time_breakdown(outage: SimulatedOutage, write_time: DnsUpdateTime | None) -> None:
@@ -104,7 +104,7 @@ def _print_time_breakdown(outage: SimulatedOutage, write_time: DnsUpdateTime | N
         immediate_note = " (usually detected immediately)" if detection.uses_idle_connection else ""
         print(f"  detection  {detection.on_exit} if a process exits{immediate_note}")
         print(f"             {detection.on_timeout} if a host stops responding")
-    print(f"  decision   {DurationRange(min(outage.decided_s), max(outage.decided_s))}")
+    print(f"  decision   {DurationRange(min(outage.decision_lags_s), max(outage.decision_lags_s))}")
     if write_time is None:
         print(
             "  DNS write  not included: this instance has made no DNS change in the last 24 "

@@ -21,12 +21,12 @@ def is_service_config(path: Path) -> bool:
     return path == Path(ETC, "dnslb.toml") and SystemdService("dnslb").exists
 
 
-def check_zone_file_writable(file: Path) -> None:
+def check_zone_file_writable(zone_file: Path) -> None:
     """Raise `LocalError` unless the service's user can replace this zone file."""
     service = SystemdService("dnslb")
-    if file.parent.stat().st_uid != service.file_ownership().user:
+    if zone_file.parent.stat().st_uid != service.file_ownership().uid:
         raise LocalError(
-            f"the dnslb service has no permission to replace {file}. Allow a TSIG key to "
+            f"the dnslb service has no permission to replace {zone_file}. Allow a TSIG key to "
             "update the zone (docs/providers/bind.md), and run this again. Alternatively, "
             "move the file to a directory owned by the user dnslb, such as "
             "/var/lib/bind/dnslb, and let that user reload the zone "
@@ -34,14 +34,14 @@ def check_zone_file_writable(file: Path) -> None:
         )
 
 
-def with_copied_keys(text: str, keys: Iterable[Path], secrets_dir: Path) -> str:
+def copy_keys_and_update_paths(text: str, key_paths: Iterable[Path], secrets_dir: Path) -> str:
     """Copy the TSIG keys to ``secrets_dir``, and return the configuration ``text`` pointing at the
     copies.
 
     The service can read that directory, but not the name server's own files. Raises `LocalError` if
     a key is temporary or cannot be copied.
     """
-    for key in keys:
+    for key in key_paths:
         # In a chroot, named's session key is not under /run, so match its file name too.
         if key.is_relative_to(VOLATILE_DIR) or key.name == SESSION_KEY.name:
             raise LocalError(

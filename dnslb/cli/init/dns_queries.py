@@ -49,7 +49,7 @@ async def find_zone_on_server(server: NameServer, name: str) -> str | None:
         response = await client.exchange(server, Question(zone, "SOA"), QUERY_S_MAX)
         if isinstance(response, QueryFailure):
             return None
-        if is_authoritative(response) and response.find(zone, SOA) is not None:
+        if is_authoritative(response) and response.find_rrset(zone, SOA) is not None:
             return zone
     return None
 
@@ -74,50 +74,50 @@ class AuthoritativeLookup:
 
         Raises `DnslbError` if there is none.
         """
-        failure = "cannot be looked up: its zone has no usable name server"
+        failure_reason = "cannot be looked up: its zone has no usable name server"
         for server in self._servers:
             response = await self._client.exchange(server, Question(name, rtype), QUERY_S_MAX)
             if not isinstance(response, QueryFailure) and is_authoritative(response):
                 return response
             reason = response if isinstance(response, QueryFailure) else "is not authoritative"
-            failure = f"cannot be looked up: {server} {reason}"
-        raise DnslbError(f"{name} {failure}")
+            failure_reason = f"cannot be looked up: {server} {reason}"
+        raise DnslbError(f"{name} {failure_reason}")
 
     async def find_records(self, name: str) -> ExistingRecords:
         """Return the records of ``name``, noting if they come from a wildcard.
 
         Raises `DnslbError`.
         """
-        records = await self._records(name)
+        records = await self._query_records(name)
         if not records.addresses or name.startswith("*."):
             return records
         for ancestor in ancestors(name, self._zone):
             parent = ancestor.partition(".")[2]
-            if await self._records(f"{NONEXISTENT_LABEL}.{parent}") == records:
+            if await self._query_records(f"{NONEXISTENT_LABEL}.{parent}") == records:
                 return replace(records, wildcard=f"*.{parent}")
         return records
 
-    async def _records(self, name: str) -> ExistingRecords:
-        values: list[str] = []
+    async def _query_records(self, name: str) -> ExistingRecords:
+        ips: list[str] = []
         ttl = 0
         for rtype in ("A", "AAAA"):
             response = await self._query(name, rtype)
-            if alias := response.find(name, CNAME):
-                return ExistingRecords(cname=decode_name(alias.rdatas[0]).lower(), ttl=alias.ttl)
-            if addresses := response.find(name, RTYPES[rtype]):
-                values += (str(ip_address(rdata)) for rdata in addresses.rdatas)
+            if cname := response.find_rrset(name, CNAME):
+                return ExistingRecords(cname=decode_name(cname.rdatas[0]).lower(), ttl=cname.ttl)
+            if address_rrset := response.find_rrset(name, RTYPES[rtype]):
+                ips += (str(ip_address(rdata)) for rdata in address_rrset.rdatas)
             ttl = max([ttl, *(rrset.ttl for rrset in response.answer)])
-        return ExistingRecords(tuple(sorted(values)), ttl=ttl)
+        return ExistingRecords(tuple(sorted(ips)), ttl=ttl)
 
     async def find_name_servers(self) -> tuple[str, ...]:
         """Return the host names in the zone's NS records. Raises `DnslbError`."""
-        ns_rrset = (await self._query(self._zone, "NS")).find(self._zone, NS)
+        ns_rrset = (await self._query(self._zone, "NS")).find_rrset(self._zone, NS)
         return tuple(decode_name(rdata).lower() for rdata in ns_rrset.rdatas) if ns_rrset else ()
 
     async def is_mx_target(self, name: str) -> bool:
         """Return whether one of the zone's MX records points to ``name``."""
         try:
-            rrset = (await self._query(self._zone, "MX")).find(self._zone, MX)
+            rrset = (await self._query(self._zone, "MX")).find_rrset(self._zone, MX)
         except DnslbError:
             return False  # The result is only a hint, so ignore errors.
         # The first two bytes of an MX record are its preference.

@@ -30,7 +30,7 @@ from dnslb.model.balancers.auto_checks import (
     DetectionResult,
     template_endpoint,
 )
-from dnslb.model.sanitize_text import printable
+from dnslb.model.sanitize_text import to_printable
 
 NAMES_SHOWN_MAX = 10
 _PORT_REASONS = {
@@ -38,7 +38,7 @@ _PORT_REASONS = {
     "mail": "The port was chosen because an MX record points to this name",
     "open": "The port is a guess; change it if clients use another one",
 }
-_BOLD_YELLOW = "\x1b[1;33m{}\x1b[0m"
+_BOLD_YELLOW_TEMPLATE = "\x1b[1;33m{}\x1b[0m"
 
 
 class Finding(NamedTuple):
@@ -71,7 +71,7 @@ def findings_of(site: SurveyedName) -> list[Finding]:
         return list(_service_findings(site))
     assert web_result is not None
     if web_result.auto_check is None or web_result.auto_check.protocol == "tcp":
-        problem = _describe_no_website(site.name, web_result.results)
+        problem = _describe_no_website(site.name, web_result.detections)
         problem += f". {UDP_ADVICE}" if site.has_no_service else ""
         if web_result.auto_check is not None:
             problem += ". Only the port is checked, so a failed application would stay in DNS"
@@ -79,12 +79,12 @@ def findings_of(site: SurveyedName) -> list[Finding]:
     return list(_website_findings(site, web_result, web_result.auto_check))
 
 
-def describe_findings(site: SurveyedName) -> str:
+def describe_findings(surveyed_name: SurveyedName) -> str:
     """Return all findings for a name as one text, for an error or a prompt."""
-    return ". ".join(finding.text for finding in findings_of(site))
+    return ". ".join(finding.text for finding in findings_of(surveyed_name))
 
 
-def shared_findings(sites: Sequence[SurveyedName]) -> dict[Finding, list[str]]:
+def names_by_shared_finding(sites: Sequence[SurveyedName]) -> dict[Finding, list[str]]:
     """Return the findings that apply to several names, with those names."""
     return {finding: names for finding, names in _group_details(sites).items() if len(names) > 1}
 
@@ -94,18 +94,18 @@ def print_findings(sites: Sequence[SurveyedName]) -> None:
 
     Notes appear only in the configuration, beside the keys that they explain.
     """
-    lines = [findings_of(site)[0].labelled_text() for site in sites]
+    lines = [findings_of(surveyed_name)[0].labelled_text() for surveyed_name in sites]
     lines += (
         f.labelled_text(names) for f, names in _group_details(sites).items() if f.level == "warning"
     )
     for line in lines:
-        print(_for_terminal(line) if sys.stderr.isatty() else printable(line), file=sys.stderr)
+        print(_for_terminal(line) if sys.stderr.isatty() else to_printable(line), file=sys.stderr)
 
 
 def _for_terminal(line: str) -> str:
     columns = shutil.get_terminal_size().columns
     text = textwrap.fill(
-        printable(line),
+        to_printable(line),
         columns,
         subsequent_indent="  ",
         break_long_words=False,
@@ -113,17 +113,17 @@ def _for_terminal(line: str) -> str:
     )
     has_colour = not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
     if has_colour and text.startswith("warning:"):
-        return text.replace("warning:", _BOLD_YELLOW.format("warning:"), 1)
+        return text.replace("warning:", _BOLD_YELLOW_TEMPLATE.format("warning:"), 1)
     return text
 
 
-def _group_details(sites: Sequence[SurveyedName]) -> dict[Finding, list[str]]:
+def _group_details(surveyed_names: Sequence[SurveyedName]) -> dict[Finding, list[str]]:
     """Return each finding other than the summaries, with the names that it applies to."""
-    names: dict[Finding, list[str]] = {}
-    for site in sites:
-        for finding in findings_of(site)[1:]:
-            names.setdefault(finding, []).append(site.name)
-    return names
+    names_by_finding: dict[Finding, list[str]] = {}
+    for surveyed_name in surveyed_names:
+        for finding in findings_of(surveyed_name)[1:]:
+            names_by_finding.setdefault(finding, []).append(surveyed_name.name)
+    return names_by_finding
 
 
 def _unchecked_reason(site: SurveyedName) -> str:
@@ -152,9 +152,9 @@ def _service_findings(site: SurveyedName) -> Iterator[Finding]:
     summary = f"{site.name}: {check.describe(site.port, _PORT_REASONS[site.port_is])}"
     if not check.is_usable:
         yield Finding("warning", summary)
-    elif check.application is not None:
-        yield Finding("", f"{summary}. {describe_requests(check.application)}")
-        yield from _application_findings(check.application)
+    elif check.app_check is not None:
+        yield Finding("", f"{summary}. {describe_requests(check.app_check)}")
+        yield from _application_findings(check.app_check)
     else:
         yield Finding("", summary)
         if check.warning:
@@ -163,17 +163,17 @@ def _service_findings(site: SurveyedName) -> Iterator[Finding]:
 
 
 def _website_findings(
-    site: SurveyedName, web: WebProbeResult, auto_check: AutoCheck
+    site: SurveyedName, probe: WebProbeResult, auto_check: AutoCheck
 ) -> Iterator[Finding]:
-    results = [result for result in web.results if result.protocol == auto_check.protocol]
+    results = [result for result in probe.detections if result.protocol == auto_check.protocol]
     failures = [f"{result.host} failed ({result})" for result in results if not result.is_working]
     host = template_endpoint(site.name, results[0].host).monitor.host_header
-    url = f"{auto_check.protocol}://{host}{web.path or site.path or '/'}"
+    url = f"{auto_check.protocol}://{host}{probe.path or site.path or '/'}"
     text = f"{url}: {len(results) - len(failures)} of {plural(len(results), 'server')} healthy"
     text = "; ".join([text, *failures[:3]])
-    if web.lost:
+    if probe.lost:
         text += (
-            f"; {join_limited(web.lost, 3)} served the same page for an unrelated host name, so "
+            f"; {join_limited(probe.lost, 3)} served the same page for an unrelated host name, so "
             "this site may no longer be hosted there"
         )
     if site.records.wildcard:
@@ -181,11 +181,11 @@ def _website_findings(
             f"; the name currently resolves through {site.records.wildcard}, and will get its "
             "own records"
         )
-    app_check = web.application or ApplicationCheck(custom_path=site.path)
+    app_check = probe.app_check or ApplicationCheck(custom_path=site.path)
     text = ". ".join(
         filter(None, (text, describe_requests(app_check), describe_accepted_status(app_check)))
     )
-    yield Finding("warning" if failures or web.lost else "", text)
+    yield Finding("warning" if failures or probe.lost else "", text)
     yield from _application_findings(app_check)
 
 
@@ -197,11 +197,11 @@ def _application_findings(app_check: ApplicationCheck) -> Iterator[Finding]:
 
 def _describe_no_website(name: str, results: Sequence[DetectionResult]) -> str:
     """Explain why no web server of ``name`` can be checked, and what to do about it."""
-    kinds = {None if r.cause or not r.problem else r.problem.kind for r in results}
-    if not kinds or not kinds <= {"refused", "timeout"}:
+    problem_kinds = {None if r.cause or not r.problem else r.problem.kind for r in results}
+    if not problem_kinds or not problem_kinds <= {"refused", "timeout"}:
         return f"{describe_detection_failure(name, results)}; {detection_failure_advice(results)}"
     reason = " or ".join(dict.fromkeys(str(result.problem) for result in results))
-    step = f"for another port or service, run dnslb init {name}:PORT"
-    if "timeout" in kinds:
-        step = f"check the firewall, or {step}"
-    return f"no HTTP response from {name} on port 80 or 443 ({reason}); {step}"
+    advice = f"for another port or service, run dnslb init {name}:PORT"
+    if "timeout" in problem_kinds:
+        advice = f"check the firewall, or {advice}"
+    return f"no HTTP response from {name} on port 80 or 443 ({reason}); {advice}"

@@ -18,11 +18,11 @@ class HostedDnsService:
     """A hosted DNS service, and how to configure dnslb for it."""
 
     title: str
-    servers: tuple[str, ...]
+    ns_suffixes: tuple[str, ...]
     """The domain suffixes of its name servers, as regular expressions with literal dots."""
     class_name: str = ""
     """The octoDNS provider class; "" if dnslb has a native provider."""
-    arguments: Mapping[str, str] = field(default_factory=dict)
+    class_args: Mapping[str, str] = field(default_factory=dict)
     """The arguments of the octoDNS provider class."""
     settings: Mapping[str, str] = field(default_factory=dict)
     """The settings of dnslb's native provider."""
@@ -33,7 +33,7 @@ class HostedDnsService:
         return self.settings.get("provider", "octodns")
 
     @property
-    def package(self) -> str:
+    def package_name(self) -> str:
         """The name of the PyPI package that contains the octoDNS provider."""
         return self.class_name.partition(".")[0].replace("_", "-")
 
@@ -45,20 +45,20 @@ class HostedDnsService:
         traits = KNOWN_CLASSES.get(self.class_name)
         if traits is None or traits.behaviour is None or traits.behaviour == "rrset":
             return None
-        if traits.unless is not None and self.arguments.get(traits.unless[0]) == traits.unless[1]:
+        if traits.remedy is not None and self.class_args.get(traits.remedy[0]) == traits.remedy[1]:
             return None
         return traits.behaviour
 
 
-_AUTODNS = {
+_AUTODNS_SETTINGS = {
     "provider": "autodns",
     "autodns-username": "robot",
     "autodns-password": "env:AUTODNS_PASSWORD",
 }
 DNS_SERVICES = (
-    HostedDnsService("AutoDNS", ("ns14.net",), settings=_AUTODNS),
+    HostedDnsService("AutoDNS", ("ns14.net",), settings=_AUTODNS_SETTINGS),
     HostedDnsService(
-        "SchlundTech", ("schlundtech.de",), settings={**_AUTODNS, "autodns-context": "10"}
+        "SchlundTech", ("schlundtech.de",), settings={**_AUTODNS_SETTINGS, "autodns-context": "10"}
     ),
     HostedDnsService("Cloudflare", ("ns.cloudflare.com",), settings={"provider": "cloudflare"}),
     HostedDnsService(
@@ -147,7 +147,7 @@ def detect_hosted_service(hosts: Iterable[str]) -> HostedDnsService | None:
     """Return the hosted service that all of these name servers belong to, or None."""
     hosts = tuple(hosts)
     for service in DNS_SERVICES:
-        suffixes = "|".join(suffix.replace(".", r"\.") for suffix in service.servers)
-        if hosts and all(re.search(rf"(^|\.)({suffixes})$", host) for host in hosts):
+        suffix_pattern = "|".join(suffix.replace(".", r"\.") for suffix in service.ns_suffixes)
+        if hosts and all(re.search(rf"(^|\.)({suffix_pattern})$", host) for host in hosts):
             return service
     return None

@@ -22,15 +22,15 @@ from dnslb.cli.cluster.host_file import SECRETS
 from dnslb.cli.cluster.install_files import has_only_comments
 from dnslb.cli.framework.arguments import parse_arguments
 from dnslb.cli.framework.async_runner import run_async
-from dnslb.cli.framework.help_pages import INIT
-from dnslb.cli.framework.options import INIT_OWNER_ID, OUTPUT
+from dnslb.cli.framework.help_pages import INIT_PAGE
+from dnslb.cli.framework.options import INIT_OWNER_ID_FLAG, OUT_FLAG
 from dnslb.cli.init.cloudflare_route53_settings import is_for_native_provider
 from dnslb.cli.init.credentials import look_up_with_prompt, save_credentials, with_credentials_file
 from dnslb.cli.init.debian_package import (
     check_zone_file_writable,
+    copy_keys_and_update_paths,
     is_service_config,
     start_command,
-    with_copied_keys,
 )
 from dnslb.cli.init.findings import describe_findings, print_findings
 from dnslb.cli.init.name_servers.local_servers import discover_local_servers
@@ -61,7 +61,7 @@ from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.names import to_name
 from dnslb.net.system.path_checks import is_dir
 
-USAGE = INIT.usage
+USAGE = INIT_PAGE.usage
 NAMES_MAX = 100
 TEST_STEP = (
     "Once dnslb runs, test the check: stop the application (not its proxy) on one server. "
@@ -74,16 +74,16 @@ def run(argv: Sequence[str]) -> int:
 
     Raises `DnslbError` if the configuration is incomplete or a name could not fail over.
     """
-    arguments = parse_arguments(argv, INIT.options, USAGE)
+    arguments = parse_arguments(argv, INIT_PAGE.options, USAGE)
     requested_names = _parse_names(arguments.args)
-    path = arguments[OUTPUT]
+    path = arguments[OUT_FLAG]
     if path is not None and os.path.lexists(path) and not has_only_comments(path):
         raise DnslbError(
             f"{path} already exists; refusing to overwrite it. Move it away, or use another -o"
         )
     if path is not None and not is_dir(path.absolute().parent):
         raise DnslbError(f"{path} cannot be written: there is no such directory")
-    sites, credentials = _look_up_records(requested_names, arguments.flags)
+    sites, credentials = _look_up_records(requested_names, arguments.daemon_flags)
     if is_interactive():
         sites = list(map(prompt_for_addresses, sites))
     sites = run_async(partial(probe_names, sites))
@@ -93,9 +93,9 @@ def run(argv: Sequence[str]) -> int:
     if all(site.records.cname and not site.target for site in sites):
         raise DnslbError("; ".join(map(describe_findings, sites)))
     sites = run_async(partial(choose_service_checks, sites))
-    text = _emit_config(sites, arguments[INIT_OWNER_ID], credentials, path)
+    text = _emit_config(sites, arguments[INIT_OWNER_ID_FLAG], credentials, path)
     _require_complete(sites)
-    code = _run_plan(text, path)
+    exit_code = _run_plan(text, path)
     owned_site = next((site for site in sites if site.owner_id), None)
     _print_to_stderr(
         f"Next: {start_command(path)}"
@@ -103,7 +103,7 @@ def run(argv: Sequence[str]) -> int:
         else f"warning: {other_owner_warning(owned_site)}",
         TEST_STEP,
     )
-    return code
+    return exit_code
 
 
 def _parse_names(arguments: Sequence[str]) -> tuple[RequestedName, ...]:
@@ -123,13 +123,13 @@ def _parse_names(arguments: Sequence[str]) -> tuple[RequestedName, ...]:
     return requests
 
 
-def _require_complete(sites: Sequence[SurveyedName]) -> None:
-    """Raise `DnslbError` if the configuration for ``sites`` needs editing before it can run."""
-    if missing_text := sites[0].location.advice:
+def _require_complete(surveyed_names: Sequence[SurveyedName]) -> None:
+    """Raise `DnslbError` if the configuration for ``surveyed_names`` needs editing before it can run."""
+    if missing_text := surveyed_names[0].location.advice:
         raise DnslbError(f"the configuration is incomplete: {missing_text}")
-    if not any(site.has_endpoints for site in sites):
-        raise DnslbError(f"the configuration is incomplete: {describe_findings(sites[0])}")
-    if uncheckable_names := [site.name for site in sites if site.is_uncheckable]:
+    if not any(surveyed_name.has_endpoints for surveyed_name in surveyed_names):
+        raise DnslbError(f"the configuration is incomplete: {describe_findings(surveyed_names[0])}")
+    if uncheckable_names := [site.name for site in surveyed_names if site.is_uncheckable]:
         raise DnslbError(
             "the configuration is incomplete, because no health check works for "
             f"{join_limited(uncheckable_names, 5)}; its comments explain why"
@@ -140,12 +140,12 @@ def _look_up_records(
     requested_names: Sequence[RequestedName], flags: Sequence[str]
 ) -> tuple[list[SurveyedName], dict[str, str]]:
     """Return each name's zone and records, and any credentials that were entered at a prompt."""
-    settings, chosen = _settings_from_flags(flags), None
+    settings, provider = _settings_from_flags(flags), None
     if not is_for_native_provider(settings):
         if "provider" not in settings:
             raise DnslbError(f"{flags[0]} needs --provider, such as --provider bind")
-        chosen = ChosenProvider(load_config([*PLACEHOLDER_FLAGS, *flags], os.environ), settings)
-    look_up = partial(look_up_names, requested_names, discover_local_servers(), chosen, settings)
+        provider = ChosenProvider(load_config([*PLACEHOLDER_FLAGS, *flags], os.environ), settings)
+    look_up = partial(look_up_names, requested_names, discover_local_servers(), provider, settings)
     return look_up_with_prompt(partial(run_async, look_up))
 
 
@@ -173,9 +173,9 @@ def _emit_config(
     if for_service:
         for zone_file in {site.location.file for site in sites if site.location.file}:
             check_zone_file_writable(zone_file)
-        keys = {site.location.settings.get("bind-key-file") for site in sites}
-        text = with_copied_keys(text, map(Path, filter(None, keys)), directory)
-    _write(path, text)
+        key_paths = {site.location.settings.get("bind-key-file") for site in sites}
+        text = copy_keys_and_update_paths(text, map(Path, filter(None, key_paths)), directory)
+    _write_config(path, text)
     print_findings(sites)
     _print_to_stderr(f"Wrote {path}")
     return text
@@ -236,7 +236,7 @@ def _settings_from_flags(flags: Sequence[str]) -> dict[str, str]:
     return settings
 
 
-def _write(path: Path, text: str) -> None:
+def _write_config(path: Path, text: str) -> None:
     try:
         with open(path, "w" if has_only_comments(path) else "x", encoding="utf-8") as file:
             file.write(text)
@@ -258,19 +258,19 @@ def _run_plan(text: str, path: Path | None) -> int:
         tempfile.TemporaryDirectory(prefix="dnslb-init-") as directory,
         redirect_stdout(sys.stderr),
     ):
-        file = Path(directory) / "dnslb.toml"
-        file.write_text(text, encoding="utf-8")
+        temp_path = Path(directory) / "dnslb.toml"
+        temp_path.write_text(text, encoding="utf-8")
         try:
             return plan.run(
-                ["-cfg", str(file), f"-state-dir={directory}"],
+                ["-cfg", str(temp_path), f"-state-dir={directory}"],
                 requires_readiness=True,
-                shown_names={str(file): str(path or "<stdout>")},
+                display_names={str(temp_path): str(path or "<stdout>")},
             )
-        except ConfigProblems as problems:
-            messages = [str(problem).removeprefix(f"{file}:") for problem in problems.problems]
+        except ConfigProblems as error:
+            messages = [str(problem).removeprefix(f"{temp_path}:") for problem in error.problems]
             raise DnslbError(
                 f"the configuration is incomplete: line {'; line '.join(messages)}"
-            ) from problems
+            ) from error
 
 
 def _print_to_stderr(*lines: str) -> None:

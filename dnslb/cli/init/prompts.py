@@ -78,11 +78,11 @@ def confirm_unsafe_writes(location: ZoneLocation) -> ZoneLocation:
 
     Some services briefly leave a name without addresses during each change.
     """
-    if location.service is None or not (kind := location.service.unsafe_write_behaviour):
+    if location.service is None or not (write_behaviour := location.service.unsafe_write_behaviour):
         return location
-    if not _confirm(f"{location.service.title}: {RISK_TEXTS[kind]}. Accept that?"):
+    if not _confirm(f"{location.service.title}: {RISK_TEXTS[write_behaviour]}. Accept that?"):
         return location
-    return replace(location, octodns={**location.octodns, ACCEPT_KEY: kind})
+    return replace(location, octodns={**location.octodns, ACCEPT_KEY: write_behaviour})
 
 
 def is_port(text: str) -> bool:

@@ -33,17 +33,17 @@ class ProviderNameLookup(NamedTuple):
 
 async def read_names(config: Config, names: Iterable[str]) -> Mapping[str, ProviderNameLookup]:
     """Return the zone, records and owner of each name. Raises `DnslbError` if one has no zone."""
-    bundle = make_provider_bundle(config, Clock(), beside=True)
+    bundle = make_provider_bundle(config, Clock(), may_share_state=True)
     try:
-        zones: dict[str, list[str]] = {}
+        names_by_zone: dict[str, list[str]] = {}
         for name in names:
             zone = await bundle.provider.find_zone(name)
             if zone is None:
-                step = missing_zone_next_step(name, config.provider)
-                raise DnslbError(f"{config.provider_text} has no zone for {name}: {step}")
-            zones.setdefault(zone, []).append(name)
+                next_step = missing_zone_next_step(name, config.provider)
+                raise DnslbError(f"{config.provider_text} has no zone for {name}: {next_step}")
+            names_by_zone.setdefault(zone, []).append(name)
         lookups: dict[str, ProviderNameLookup] = {}
-        for zone, zone_names in zones.items():
+        for zone, zone_names in names_by_zone.items():
             lookups |= await _read_zone(bundle, zone, zone_names)
         return lookups
     finally:
@@ -53,7 +53,7 @@ async def read_names(config: Config, names: Iterable[str]) -> Mapping[str, Provi
 async def _read_zone(
     bundle: ProviderBundle, zone: str, names: list[str]
 ) -> dict[str, ProviderNameLookup]:
-    wildcards = {name: _wildcards(name, zone) for name in names}
+    wildcards = {name: _wildcard_candidates(name, zone) for name in names}
     query_names = frozenset(names).union(*wildcards.values())
     reading = await bundle.provider.read(zone, query_names)
     marker = None if bundle.fence is None else await bundle.fence.read(zone)
@@ -64,7 +64,7 @@ async def _read_zone(
     }
 
 
-def _wildcards(name: str, zone: str) -> list[str]:
+def _wildcard_candidates(name: str, zone: str) -> list[str]:
     """Return the wildcard names that could match ``name``, the closest first."""
     return [f"*.{parent.partition('.')[2]}" for parent in ancestors(name.removeprefix("*."), zone)]
 
@@ -73,23 +73,23 @@ def _existing_records(reading: ZoneReading, name: str, wildcards: Iterable[str])
     for owner in (name, *wildcards):
         rrsets = [reading.rrsets.get(RRsetKey(owner, rtype)) for rtype in ("A", "AAAA")]
         addresses = sorted(value for rrset in rrsets if rrset for value in rrset.values)
-        alias = reading.cnames.get(owner, "")
-        if addresses or alias:
-            cname = reading.rrsets.get(RRsetKey(owner, CNAME))
-            ttl = max((rrset.ttl for rrset in (*rrsets, cname) if rrset), default=0)
-            wildcard, is_plain = (
+        cname_target = reading.cnames.get(owner, "")
+        if addresses or cname_target:
+            cname_rrset = reading.rrsets.get(RRsetKey(owner, CNAME))
+            ttl = max((rrset.ttl for rrset in (*rrsets, cname_rrset) if rrset), default=0)
+            wildcard, is_plain_cname = (
                 "" if owner == name else owner,
-                not alias or (owner == name and cname is not None),
+                not cname_target or (owner == name and cname_rrset is not None),
             )
-            blocker = reading.blockers.get(RRsetKey(name, "A")) if not is_plain else None
+            blocker = reading.blockers.get(RRsetKey(name, "A")) if not is_plain_cname else None
             return ExistingRecords(
                 tuple(addresses),
-                alias,
+                cname_target,
                 wildcard,
                 0 if owner in reading.proxied else ttl,  # Clients do not cache an origin's address.
                 is_proxied=owner in reading.proxied,
                 blocker=str(blocker or ""),
-                is_plain_cname=is_plain,
+                is_plain_cname=is_plain_cname,
             )
     return ExistingRecords()
 
@@ -99,7 +99,7 @@ async def check_write_permission(config: Config, zone: str, name: str) -> None:
 
     Raises `DnslbError` if it would not.
     """
-    bundle = make_provider_bundle(config, Clock(), beside=True)
+    bundle = make_provider_bundle(config, Clock(), may_share_state=True)
     try:
         await bundle.rehearse(zone, [name])
     finally:

@@ -8,11 +8,11 @@ import textwrap
 from collections.abc import Collection, Iterator, Sequence
 
 from dnslb.api.text import join_limited
-from dnslb.cli.init.findings import Finding, findings_of, shared_findings
+from dnslb.cli.init.findings import Finding, findings_of, names_by_shared_finding
 from dnslb.cli.init.survey import SurveyedName
 from dnslb.cli.init.zone_location import octodns_lines, provider_toml_lines
 from dnslb.model.balancers.loadbalancer import Policy
-from dnslb.model.sanitize_text import printable
+from dnslb.model.sanitize_text import to_printable
 from dnslb.providers.octodns.class_loader import PACKAGED_CLASS_DIR
 
 ACCEPT_KEY = "dnslb-accept-writes"
@@ -29,8 +29,8 @@ def render_config(sites: Sequence[SurveyedName], owner_id: str | None = None) ->
     location = sites[0].location
     zones = list(dict.fromkeys(site.location.zone for site in sites))
     lines = ['election = "singleton"  # for a cluster, see docs/guides/high-availability.md']
-    if location.hosted_by:
-        lines += _comment(f"{join_limited(zones, 5)}: hosted by {location.hosted_by}")
+    if location.host_label:
+        lines += _comment(f"{join_limited(zones, 5)}: hosted by {location.host_label}")
     for note in dict.fromkeys(site.location.note for site in sites):
         lines += _comment(note)
     if location.service is not None and location.service.provider == "autodns":
@@ -43,30 +43,30 @@ def render_config(sites: Sequence[SurveyedName], owner_id: str | None = None) ->
         lines += provider_toml_lines([site.location for site in sites])
         lines += _owner_id_lines(sites, owner_id) if location.settings["provider"] != "file" else ()
     if location.service is not None and location.octodns:
-        octodns = (
+        pip_args = (
             f"--target {PACKAGED_CLASS_DIR} octodns"
             if PACKAGED_CLASS_DIR in sys.path
             else "'.[octodns]'"
         )
-        command = f"pip install {octodns} {location.service.package}"
+        command = f"pip install {pip_args} {location.service.package_name}"
         lines += ["", *_comment(f"{command}, and set these variables:"), *octodns_lines(location)]
-        if (kind := location.service.unsafe_write_behaviour) and ACCEPT_KEY not in location.octodns:
+        if (risk := location.service.unsafe_write_behaviour) and ACCEPT_KEY not in location.octodns:
             lines += _comment(
                 "this provider updates records in a way that may be unsafe for live traffic. "
                 f"Read {WRITE_BEHAVIOUR_DOCS}, then uncomment the next line to accept the risk:"
             )
-            lines.append(f'# {ACCEPT_KEY} = "{kind}"')
+            lines.append(f'# {ACCEPT_KEY} = "{risk}"')
     lines += ["", "[lb]"]
     if (ttl := max(site.records.ttl for site in sites)) > DEFAULT_TTL:
         text = (
             f"resolvers may cache a failed address for up to {ttl} s (the TTL); set ttl to lower it"
         )
         lines += _comment(text)
-    common_findings = shared_findings(sites)
+    common_findings = names_by_shared_finding(sites)
     for finding, names in common_findings.items():
         lines += [*_comment(finding.labelled_text(names)), ""]
     # In TOML, the plain keys of [lb] must precede its tables.
-    for site in sorted(sites, key=lambda site: bool(_keys(site))):
+    for site in sorted(sites, key=lambda site: bool(_lb_settings(site))):
         lines += _loadbalancer_lines(site, common_findings)
     return "\n".join([*lines, ""])
 
@@ -95,13 +95,13 @@ def other_owner_warning(site: SurveyedName) -> str:
 
 def _comment(text: str) -> Iterator[str]:
     # TOML forbids control characters in comments, and a server's response may contain them.
-    safe_text = printable(text)
+    safe_text = to_printable(text)
     yield from textwrap.wrap(
         safe_text, LINE_WIDTH, initial_indent="# ", subsequent_indent="# ", break_long_words=False
     )
 
 
-def _keys(site: SurveyedName) -> dict[str, object]:
+def _lb_settings(site: SurveyedName) -> dict[str, object]:
     """Return the TOML keys of a load balancer, other than its endpoints."""
     # With this key, the name stays proxied even if both its records and dnslb's state are lost.
     return {**_check_keys(site), **({"proxied": True} if site.records.is_proxied else {})}
@@ -110,32 +110,32 @@ def _keys(site: SurveyedName) -> dict[str, object]:
 def _check_keys(site: SurveyedName) -> dict[str, object]:
     """Return the TOML keys that a load balancer's health check needs, such as ``path``."""
     if site.target is not None:
-        return {"record": "CNAME", **site.target.keys}
+        return {"record": "CNAME", **site.target.settings}
     if site.port:
-        return site.service_check.keys
-    keys: dict[str, object] = {"path": site.path} if site.path else {}
-    return keys | (site.web.keys if site.web else {})
+        return site.service_check.settings
+    settings: dict[str, object] = {"path": site.path} if site.path else {}
+    return settings | (site.web.settings if site.web else {})
 
 
 def _loadbalancer_lines(site: SurveyedName, shared: Collection[Finding]) -> list[str]:
     findings = [finding.labelled_text() for finding in findings_of(site) if finding not in shared]
-    comment = [line for text in findings for line in _comment(text)]
+    comment_lines = [line for text in findings for line in _comment(text)]
     if site.records.cname and site.target is None:
-        return comment
-    name, keys = json.dumps(site.name), _keys(site)
-    endpoints = json.dumps(_endpoints(site) or ["ADDRESS", "ADDRESS"])
-    lines = [f"{name} = {endpoints}"]
-    if keys:
-        comment.insert(0, "")
-        lines = [f"[lb.{name}]", f"endpoints = {endpoints}"]
+        return comment_lines
+    name, settings = json.dumps(site.name), _lb_settings(site)
+    endpoints_toml = json.dumps(_endpoints(site) or ["ADDRESS", "ADDRESS"])
+    lines = [f"{name} = {endpoints_toml}"]
+    if settings:
+        comment_lines.insert(0, "")
+        lines = [f"[lb.{name}]", f"endpoints = {endpoints_toml}"]
         slow_reason = site.service_check.slow_reason if site.port else ""
-        for key, value in keys.items():
+        for key, value in settings.items():
             note = f"  # {slow_reason}" if slow_reason and key == "interval" else ""
             lines.append(f"{key} = {json.dumps(value)}{note}")
     is_complete = bool(site.records.addresses) and site.service_check.is_usable
     if site.target is not None:
         is_complete = not site.target.failure
-    return comment + (lines if is_complete else [f"# {line}" for line in lines])
+    return comment_lines + (lines if is_complete else [f"# {line}" for line in lines])
 
 
 def _endpoints(site: SurveyedName) -> Sequence[str]:

@@ -100,35 +100,35 @@ async def look_up_names(
     """
     locations: dict[str, ZoneLocation] = {}
 
-    async def locate(name: str) -> None:
-        native = None if chosen_provider else await find_native_location(name, overrides)
-        locations[name] = native or await find_location(name, local_servers, chosen_provider)
+    async def store_location(name: str) -> None:
+        location = None if chosen_provider else await find_native_location(name, overrides)
+        locations[name] = location or await find_location(name, local_servers, chosen_provider)
 
     with trio.move_on_after(LOOKUP_S_MAX):
         async with trio.open_nursery() as nursery:
             for request in requests:
-                nursery.start_soon(locate, request.name)
+                nursery.start_soon(store_location, request.name)
         _check_single_provider([locations[request.name] for request in requests])
         if chosen_provider is None:
             locations |= await connect_native_provider(locations, overrides)
-        groups: dict[object, list[str]] = {}
+        names_by_zone: dict[object, list[str]] = {}
         for name, location in locations.items():
-            groups.setdefault((location.zone, location.file), []).append(name)
+            names_by_zone.setdefault((location.zone, location.file), []).append(name)
         sites: dict[str, SurveyedName] = {}
-        for names in groups.values():
+        for names in names_by_zone.values():
             sites |= await _read_zone_records(locations[names[0]], names)
-        return [replace(sites[item.name], port=item.port, path=item.path) for item in requests]
+        return [replace(sites[req.name], port=req.port, path=req.path) for req in requests]
     raise DnslbError(f"looking up the zones and records timed out after {LOOKUP_S_MAX:g} s")
 
 
 def _check_single_provider(locations: Sequence[ZoneLocation]) -> None:
     reference = locations[0]
-    for other in locations:
-        if other.provider_key != reference.provider_key:
-            key_note = " with another key" * (other.hosted_by == reference.hosted_by)
+    for entry in locations:
+        if entry.provider_key != reference.provider_key:
+            key_note = " with another key" * (entry.host_label == reference.host_label)
             raise DnslbError(
-                f"{reference.zone} is hosted by {reference.hosted_by}, and {other.zone} by "
-                f"{other.hosted_by}{key_note}: run dnslb init once for each, and merge the files "
+                f"{reference.zone} is hosted by {reference.host_label}, and {entry.zone} by "
+                f"{entry.host_label}{key_note}: run dnslb init once for each, and merge the files "
                 "(see Several providers in docs/reference/configuration.md)"
             )
 
@@ -186,15 +186,15 @@ async def _probe_name(site: SurveyedName, prober: WebProber) -> SurveyedName:
     if site.receives_mail and not (web.auto_check and web.auto_check.protocol == "https"):
         return replace(site, port=SMTP_PORT, port_is="mail")
     # Do not look for other ports on a likely website, whose web server may only be down for now.
-    is_web = site.name.startswith("www.") or site.name == site.location.zone
-    if web.auto_check is not None or is_web:
+    is_website = site.name.startswith("www.") or site.name == site.location.zone
+    if web.auto_check is not None or is_website:
         return replace(site, web=web)
-    if port := await prober.find_port(addresses):
+    if port := await prober.find_open_port(addresses):
         return replace(site, port=port, port_is="open")
     if await responds_to_dns(addresses):
         return replace(site, port=DNS_PORT, port_is="open")
-    is_silent = all(r.problem and r.problem.kind in ("refused", "timeout") for r in web.results)
-    return replace(site, web=web, has_no_service=is_silent)
+    is_closed = all(r.problem and r.problem.kind in ("refused", "timeout") for r in web.detections)
+    return replace(site, web=web, has_no_service=is_closed)
 
 
 async def choose_service_checks(sites: Sequence[SurveyedName]) -> list[SurveyedName]:

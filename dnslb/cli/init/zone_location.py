@@ -45,7 +45,7 @@ class ZoneLocation:
 
     zone: str
     """The zone's name; "" until it has been read from the provider."""
-    hosted_by: str
+    host_label: str
     """Who hosts the zone, as a phrase for messages; "" if the operator chose the provider."""
     servers: tuple[NameServer, ...] = ()
     """The name servers to query for the zone's records."""
@@ -128,14 +128,14 @@ async def _local_zone_location(name: str, local_zones: Sequence[LocalZone]) -> Z
             "To update the primary from here instead, give its TSIG key with --provider bind "
             f"--bind-server {zone.primaries[0]} --bind-key-file FILE"
         )
-    for path in zone.keys or [zone.file or Path()]:
+    for path in zone.key_files or [zone.file or Path()]:
         if not str(path).isprintable():
             raise DnslbError(f"the file name {str(path)!r} is not printable UTF-8: rename the file")
     server = NameServer(*zone.address)
-    hosted_by = f"{zone.server} on this machine"
-    if zone.keys:
+    host_label = f"{zone.server} on this machine"
+    if zone.key_files:
         return await _with_working_key(
-            name, ZoneLocation(zone.zone, hosted_by, (server,)), zone.keys
+            name, ZoneLocation(zone.zone, host_label, (server,)), zone.key_files
         )
     if zone.file is None or zone.is_dynamic:
         reason = "rewrites the zone file itself" if zone.is_dynamic else "has no zone file for it"
@@ -146,17 +146,17 @@ async def _local_zone_location(name: str, local_zones: Sequence[LocalZone]) -> Z
         )
     settings = {
         "provider": "file",
-        "file-reload-command": zone.reload,
+        "file-reload-command": zone.reload_command,
         "verify-servers": str(server),
     }
-    location = ZoneLocation(zone.zone, hosted_by, (server,), settings, file=zone.file)
+    location = ZoneLocation(zone.zone, host_label, (server,), settings, file=zone.file)
     return replace(location, config=_load("\n".join(provider_toml_lines([location]))))
 
 
 async def _with_working_key(
-    name: str, location: ZoneLocation, keys: Sequence[Path]
+    name: str, location: ZoneLocation, key_files: Sequence[Path]
 ) -> ZoneLocation:
-    """Return ``location`` configured with the first of ``keys`` that may update the addresses of
+    """Return ``location`` configured with the first of ``key_files`` that may update the addresses of
     ``name``.
 
     Each TSIG key has to be tried, because some may be meant only for ACME or DHCP. Raises
@@ -164,11 +164,11 @@ async def _with_working_key(
     """
     (server,) = location.servers
     last_error: DnslbError | None = None
-    for key in keys:
+    for key_file in key_files:
         settings = {
             "provider": "bind",
             "bind-server": server.address if server.port == 53 else str(server),
-            "bind-key-file": str(key),
+            "bind-key-file": str(key_file),
         }
         candidate = replace(location, settings=settings)
         try:
@@ -186,15 +186,15 @@ def load_provider_config(settings: Mapping[str, str]) -> Config:
     return _load("\n".join(starmap(_toml_line, settings.items())))
 
 
-def _load(toml: str) -> Config:
+def _load(toml_text: str) -> Config:
     """Load a configuration from TOML text. Raises one `DnslbError` that lists all errors."""
     with tempfile.NamedTemporaryFile("w", suffix=".toml", encoding="utf-8") as file:
-        file.write(toml)
+        file.write(toml_text)
         file.flush()
         try:
             return load_config([*PLACEHOLDER_FLAGS, "-cfg", file.name], os.environ)
-        except ConfigProblems as problems:
-            raise DnslbError("; ".join(item.sentence for item in problems.problems)) from problems
+        except ConfigProblems as error:
+            raise DnslbError("; ".join(p.sentence for p in error.problems)) from error
 
 
 def _powerdns_database_location(
@@ -232,12 +232,12 @@ def _powerdns_database_location(
     return ZoneLocation(zone, "PowerDNS on this machine", (server,), advice=advice)
 
 
-async def _locate_by_dns(name: str, machine: LocalNameServers) -> ZoneLocation:
-    if machine.is_serving and (zone := await find_zone_on_server(LOCAL_SERVER, name)):
-        if machine.problems:
+async def _locate_by_dns(name: str, local_dns: LocalNameServers) -> ZoneLocation:
+    if local_dns.is_any_running and (zone := await find_zone_on_server(LOCAL_SERVER, name)):
+        if local_dns.problems:
             raise DnslbError(
                 f"{zone} is served by this machine, but the name server's configuration is "
-                f"unreadable: {machine.problems[0]}"
+                f"unreadable: {local_dns.problems[0]}"
             )
         # The zone was added at run time or by a catalog zone, so no file lists it.
         advice = (
@@ -248,7 +248,7 @@ async def _locate_by_dns(name: str, machine: LocalNameServers) -> ZoneLocation:
         return ZoneLocation(zone, "a name server on this machine", (LOCAL_SERVER,), advice=advice)
     # If a local name server's configuration could not be read, say so in the error. The zone may
     # belong to that server, which may be down because of the same problem.
-    note = "".join(f". A local name server was skipped: {text}" for text in machine.problems[:1])
+    note = "".join(f". A local name server was skipped: {text}" for text in local_dns.problems[:1])
     try:
         zone, servers, hosts = await _resolve_name_servers(name)
     except DnslbError as error:
@@ -278,7 +278,7 @@ def hosted_service_location(
         return ZoneLocation(zone, service.title, servers, service.settings, service=service)
     settings = {"provider": "octodns", "octodns-class": service.class_name}
     location = ZoneLocation(
-        zone, service.title, servers, settings, octodns=service.arguments, service=service
+        zone, service.title, servers, settings, octodns=service.class_args, service=service
     )
     with suppress(DnslbError):  # Ignore invalid settings here; `dnslb plan` reports them later.
         return replace(
@@ -300,7 +300,7 @@ async def _resolve_name_servers(name: str) -> tuple[str, tuple[NameServer, ...],
         servers: list[NameServer] = []
         for host in hosts:
             try:
-                servers += [NameServer(address, name=host) for address in await _addresses(host)]
+                servers += [NameServer(address, name=host) for address in await _resolve_host(host)]
             except LookupFailed:
                 if host == hosts[-1] and not servers:
                     raise
@@ -320,7 +320,7 @@ def is_address(text: str) -> bool:
     return True
 
 
-async def _addresses(host: str) -> tuple[str, ...]:
+async def _resolve_host(host: str) -> tuple[str, ...]:
     """Return the IP addresses of a host. Raises `LookupFailed` if it cannot be resolved."""
     if is_address(host):
         return (host,)
@@ -333,11 +333,11 @@ def provider_toml_lines(locations: Sequence[ZoneLocation]) -> list[str]:
     lines = list(starmap(_toml_line, first_location.settings.items()))
     if (file := first_location.file) is None or "file-dir" in first_location.settings:
         return lines
-    files = {entry.zone: entry.file for entry in locations if entry.file}
+    files_by_zone = {entry.zone: entry.file for entry in locations if entry.file}
     lines.append(f"file-dir = {json.dumps(str(file.parent))}")
     overrides = {
         zone: zone_file
-        for zone, zone_file in files.items()
+        for zone, zone_file in files_by_zone.items()
         if not _has_default_file_name(zone, zone_file, file.parent)
     }
     if overrides:
@@ -352,8 +352,8 @@ def _toml_line(key: str, value: str) -> str:
         return f"{key} = {json.dumps(FLAGS_BY_KEY[key].kind.read(value or 'true'))}"
     if key not in ("cloudflare-zones", "route53-zones"):
         return f"{key} = {json.dumps(value)}"
-    ids = dict(pair.strip().partition("=")[::2] for pair in value.split(","))
-    pairs = ", ".join(f"{json.dumps(zone)} = {json.dumps(id_)}" for zone, id_ in ids.items())
+    zone_ids = dict(pair.strip().partition("=")[::2] for pair in value.split(","))
+    pairs = ", ".join(f"{json.dumps(zone)} = {json.dumps(id_)}" for zone, id_ in zone_ids.items())
     return f"{key} = {{ {pairs} }}"
 
 

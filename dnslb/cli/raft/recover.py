@@ -13,10 +13,10 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 
 from dnslb.cli.framework.arguments import parse_arguments
-from dnslb.cli.framework.help_lookup import render
+from dnslb.cli.framework.help_lookup import render_help
 from dnslb.cli.framework.help_pages import RAFT_RECOVER_PAGE
 from dnslb.cli.framework.options import DEAD_FLAG, FROM_SNAPSHOT_FLAG
-from dnslb.cli.framework.provider_access import load_command_config, prompt_operator, with_provider
+from dnslb.cli.framework.provider_access import call_provider, load_command_config, prompt_operator
 from dnslb.cli.raft.restore import describe_agent_quorum, restore_snapshot
 from dnslb.config.config import Config
 from dnslb.daemon import factory
@@ -29,7 +29,7 @@ from dnslb.election.raft.consensus.log import (
     majority,
 )
 from dnslb.election.raft.storage.recovery import LostCluster, inspect_lost_cluster, recover_cluster
-from dnslb.election.raft.storage.sqlite_store import SqliteStore, why_no_store
+from dnslb.election.raft.storage.sqlite_store import SqliteStore, missing_store_reason
 from dnslb.election.state_directory import StateDirectory
 from dnslb.errors import DnslbError, LocalError, StoreError
 from dnslb.model.election.lease import next_epoch
@@ -46,7 +46,7 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     With --dry-run, the result shows whether a real recovery would succeed.
     """
     if not argv:
-        print(render(RAFT_RECOVER_PAGE))
+        print(render_help(RAFT_RECOVER_PAGE))
         return 0
     if argv[0] != "recover":
         raise DnslbError(
@@ -58,14 +58,14 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     if arguments.args:
         raise DnslbError(f"unexpected argument {arguments.args[0][:80]!r}\nusage: {USAGE}")
     failed_ids = arguments[DEAD_FLAG]
-    config = load_command_config(arguments.flags, environ)
+    config = load_command_config(arguments.daemon_flags, environ)
     if config.raft is None:
         raise DnslbError(f"raft recover requires --election raft, not {config.election}")
-    if (snapshot := arguments[FROM_SNAPSHOT_FLAG]) is not None:
-        return restore_snapshot(config, snapshot, lambda: _highest_marker_epoch(config))
+    if (snapshot_path := arguments[FROM_SNAPSHOT_FLAG]) is not None:
+        return restore_snapshot(config, snapshot_path, lambda: _highest_marker_epoch(config))
     directory = config.raft.directory
-    if (sentence := why_no_store(directory)) is not None:
-        raise DnslbError(f"{sentence} Check --raft-dir and --instance-id. Nothing was changed.")
+    if (problem := missing_store_reason(directory)) is not None:
+        raise DnslbError(f"{problem} Check --raft-dir and --instance-id. Nothing was changed.")
     with _lock_state_directory(config):
         store = SqliteStore(directory)
         try:
@@ -118,12 +118,12 @@ def _highest_marker_epoch(config: Config) -> int:
 
     async def read_markers(provider_config: Config, bundle: ProviderBundle, clock: Clock) -> None:
         fence, provider = bundle.fence, bundle.provider
-        zones: set[str] = set()
+        seen_zones: set[str] = set()
         for lb in provider_config.lbs_and_templates if fence is not None else ():
             zone = await provider.find_zone(lb.name)
-            if zone is None or zone in zones:
+            if zone is None or zone in seen_zones:
                 continue
-            zones.add(zone)
+            seen_zones.add(zone)
             assert fence is not None
             marker = await fence.read(zone)
             if marker is not None and marker.owner_id == owner_id:
@@ -131,7 +131,7 @@ def _highest_marker_epoch(config: Config) -> int:
 
     for provider_cfg in config.provider_configs:
         try:
-            with_provider(provider_cfg, partial(read_markers, provider_cfg), limit_s=READ_TIMEOUT_S)
+            call_provider(provider_cfg, partial(read_markers, provider_cfg), limit_s=READ_TIMEOUT_S)
         except DnslbError as error:
             print(f"Some ownership markers cannot be read: {str(error).rstrip('.')}.")
             print(
@@ -146,14 +146,14 @@ def _verify_recovered_store(config: Config, cluster_id: str) -> RaftConfiguratio
     """Reopen the store, verify that it contains the new cluster, and return the membership."""
     store = SqliteStore(config.state_dir)
     try:
-        configuration = RaftLog(store).configuration
+        membership = RaftLog(store).configuration
     finally:
         store.close()
-    if configuration.cluster_id != cluster_id or configuration.voters != {config.instance_id}:
+    if membership.cluster_id != cluster_id or membership.voters != {config.instance_id}:
         raise StoreError(
             f"{store.path} does not contain the recovered state; do not start this member."
         )
-    return configuration
+    return membership
 
 
 # --------------------------------------------------------------------------- lost members
@@ -161,16 +161,16 @@ def _verify_recovered_store(config: Config, cluster_id: str) -> RaftConfiguratio
 
 def _validate_failed_ids(cluster: LostCluster, failed_ids: Collection[str]) -> None:
     """Raise `DnslbError` if ``--dead`` names this member or an unknown one."""
-    names = [member.id for member in cluster.other_members]
-    for id_ in failed_ids:
-        if id_ == cluster.me.id:
+    other_member_ids = [member.id for member in cluster.other_members]
+    for lost_id in failed_ids:
+        if lost_id == cluster.me.id:
             raise DnslbError(
-                f"--dead {id_}: this is the member being recovered; list only the lost members"
+                f"--dead {lost_id}: this is the member being recovered; list only the lost members"
             )
-        if id_ not in names:
+        if lost_id not in other_member_ids:
             raise DnslbError(
-                f"--dead {id_[:80]!r}: no such member. The members other than {cluster.me.id} "
-                f"are {', '.join(names)}; nothing was changed"
+                f"--dead {lost_id[:80]!r}: no such member. The members other than {cluster.me.id} "
+                f"are {', '.join(other_member_ids)}; nothing was changed"
             )
 
 
@@ -179,11 +179,11 @@ def _confirm_members_lost(cluster: LostCluster, failed_ids: Collection[str]) -> 
 
     Raises `DnslbError` if one is not confirmed.
     """
-    left = [member for member in cluster.other_members if member.id not in failed_ids]
-    advice = " ".join(f"--dead {member.id}" for member in left)
-    for member in left:
+    pending_members = [member for member in cluster.other_members if member.id not in failed_ids]
+    dead_flags = " ".join(f"--dead {member.id}" for member in pending_members)
+    for member in pending_members:
         reply = prompt_operator(
-            f"If {member.id} at {member.address} is permanently lost, type its id", advice
+            f"If {member.id} at {member.address} is permanently lost, type its id", dead_flags
         )
         if reply != member.id:
             raise DnslbError(
@@ -217,8 +217,8 @@ def _describe_stored_state(config: Config, cluster: LostCluster) -> list[str]:
     return lines
 
 
-def _format_index_range(first: int, last: int) -> str:
-    return f"{first} is" if first == last else f"{first} to {last} are"
+def _format_index_range(first_idx: int, last_idx: int) -> str:
+    return f"{first_idx} is" if first_idx == last_idx else f"{first_idx} to {last_idx} are"
 
 
 def _describe_recovery(config: Config, cluster: LostCluster, me: RaftServer) -> list[str]:
@@ -268,28 +268,28 @@ def _describe_provider_fencing(config: Config) -> str:
 
 def _is_fenced(config: Config) -> bool:
     try:
-        bundle = factory.make_provider_bundle(config, Clock(), beside=True)
+        bundle = factory.make_provider_bundle(config, Clock(), may_share_state=True)
     except DnslbError:
         # A provider that cannot be set up now must not prevent a recovery.
         return False
     return bundle.provider.capabilities.fenced
 
 
-def _describe_next_steps(config: Config, cluster: LostCluster, new: RaftConfiguration) -> list[str]:
-    [me] = new.members
-    parent = config.state_dir.parent
-    lines = [f"{me.id} is the only member of the new cluster {new.cluster_id}, epoch {new.epoch}."]
+def _describe_next_steps(config: Config, cluster: LostCluster, cfg: RaftConfiguration) -> list[str]:
+    [me] = cfg.members
+    raft_dir = config.state_dir.parent
+    lines = [f"{me.id} is the only member of the new cluster {cfg.cluster_id}, epoch {cfg.epoch}."]
     lines.append(
         "Start it as before, with the same --owner-id; it will become the leader. To bring back"
     )
     lines.append("another member, move its old Raft directory away (it belongs to the old")
     lines.append(f"cluster {cluster.cluster_id}), start it without --raft-bootstrap, and add it:")
     for peer in cluster.other_members:
-        old, backup_dir = (shlex.quote(f"{parent / peer.id}{suffix}") for suffix in ("", ".old"))
-        lines.append(f"  mv {old} {backup_dir}      # on {peer.id}")
+        path, backup_dir = (shlex.quote(f"{raft_dir / peer.id}{suffix}") for suffix in ("", ".old"))
+        lines.append(f"  mv {path} {backup_dir}      # on {peer.id}")
         lines.append(f"  dnslbctl raft add-voter {peer.id} {peer.address}      # on {me.id}")
     if cluster.other_members:
-        lines.append(f"Adjust these paths on a member whose raft-dir is not {parent}.")
+        lines.append(f"Adjust these paths on a member whose raft-dir is not {raft_dir}.")
     remaining_agents = set(config.agents) - {peer.id for peer in cluster.other_members}
     if config.agents and len(remaining_agents) < majority(len(config.agents)):
         lines.append(describe_agent_quorum(config.agents))

@@ -63,10 +63,10 @@ def restore_snapshot(config: Config, path: Path, read_marker_epoch: Callable[[],
             store.close()
     finally:
         lock.close()
-    overrides = len(saved_state.state.operator.overrides) + len(saved_state.state.operator.pauses)
+    n_overrides = len(saved_state.state.operator.overrides) + len(saved_state.state.operator.pauses)
     print(f"{member.id} is the only member of the new cluster {cluster_id}, epoch {epoch}.")
-    records = len(saved_state.state.checkpoint.owned)
-    print(f"Restored {plural(records, 'managed record')} and {plural(overrides, 'override')}.")
+    n_records = len(saved_state.state.checkpoint.owned)
+    print(f"Restored {plural(n_records, 'managed record')} and {plural(n_overrides, 'override')}.")
     print("Start dnslb on this host, then add the other members with dnslbctl raft add-voter.")
     if len(config.agents) > 1:
         print(describe_agent_quorum(config.agents))

@@ -10,10 +10,10 @@ from dnslb.cli.framework.arguments import Arguments, parse_arguments
 from dnslb.cli.framework.help_pages import ADOPT_PAGE
 from dnslb.cli.framework.options import ALL_FLAG, FROM_OWNER_FLAG
 from dnslb.cli.framework.provider_access import (
+    call_provider,
     load_command_config,
     prompt_operator,
     sole_provider_config_for,
-    with_provider,
 )
 from dnslb.cli.zones.markers import (
     TIMEOUT_S,
@@ -42,8 +42,8 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     if wants_all_zones(arguments, USAGE):
         return _adopt_all(arguments, environ)
     zone = parse_zone_name(arguments.single_positional("zone", USAGE))
-    config = sole_provider_config_for(load_command_config(arguments.flags, environ), zone)
-    marker = with_provider(config, partial(read_zone_marker, config, zone), limit_s=TIMEOUT_S)
+    config = sole_provider_config_for(load_command_config(arguments.daemon_flags, environ), zone)
+    marker = call_provider(config, partial(read_zone_marker, config, zone), limit_s=TIMEOUT_S)
     if marker is None:
         print(
             f"{zone} has no ownership marker, so there is nothing to adopt: dnslb claims it "
@@ -61,21 +61,21 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
         return 0
     from_owner = arguments[FROM_OWNER_FLAG]
     if from_owner in (None, marker.owner_id):
-        is_fenced = with_provider(config, _is_fenced, limit_s=TIMEOUT_S)
-        risk = (
+        is_fenced = call_provider(config, _is_fenced, limit_s=TIMEOUT_S)
+        risk_note = (
             "The DNS provider rejects their writes once the zone is adopted"
             if is_fenced
             else "Otherwise they may write to the zone once more"
         )
         print(
             f"First stop all instances with owner id {marker.owner_id!r}, or remove the names in "
-            f"{zone} from their configuration. {risk}."
+            f"{zone} from their configuration. {risk_note}."
         )
     if from_owner is None:
         from_owner = prompt_operator("To adopt the zone, type its current owner id", "--from OWNER")
     if from_owner != marker.owner_id:
         raise DnslbError(f"{from_owner!r} is not the zone's current owner id; nothing was changed")
-    with_provider(config, lambda at, _: adopt_marker(config, zone, marker, at), limit_s=TIMEOUT_S)
+    call_provider(config, lambda at, _: adopt_marker(config, zone, marker, at), limit_s=TIMEOUT_S)
     print(f"{zone} now belongs to owner id {config.owner_id!r}.")
     print(
         "A running dnslb starts updating the zone at its next retry; run 'dnslbctl sync' to retry "
@@ -94,15 +94,15 @@ def _adopt_all(arguments: Arguments, environ: Mapping[str, str] | None) -> int:
     Returns 0 if no configured zone belongs to another owner afterwards, else 1. Raises
     `DnslbError`.
     """
-    config = load_command_config(arguments.flags, environ)
+    config = load_command_config(arguments.daemon_flags, environ)
     markers = read_configured_markers(config)
     foreign_markers = markers.with_owner(lambda owner: owner != config.owner_id)
     if not foreign_markers:
         markers.require_complete()
         print(f"No zone belongs to another owner id ({plural(len(markers.held), 'zone')} checked).")
         return 0
-    owners = sorted({marker.owner_id for marker in foreign_markers.values()})
-    for owner in owners:
+    owner_ids = sorted({marker.owner_id for marker in foreign_markers.values()})
+    for owner in owner_ids:
         zones = markers.with_owner(owner.__eq__)
         print(f"Owner id {owner!r} holds {plural(len(zones), 'zone')}: {format_zone_list(zones)}.")
     print(
@@ -112,7 +112,7 @@ def _adopt_all(arguments: Arguments, environ: Mapping[str, str] | None) -> int:
     reply = arguments[FROM_OWNER_FLAG]
     if reply is None:
         reply = prompt_operator("Type the owner id whose zones you want to adopt", "--from OWNER")
-    if reply not in owners:
+    if reply not in owner_ids:
         raise DnslbError(f"{reply!r} owns none of these zones; nothing was changed")
     owner_zones = markers.with_owner(reply.__eq__)
     done = apply_to_zones(config, owner_zones, adopt_marker)
@@ -120,10 +120,10 @@ def _adopt_all(arguments: Arguments, environ: Mapping[str, str] | None) -> int:
         f"Adopted {done} of {plural(len(owner_zones), 'zone')} from {reply!r}; the new owner id is "
         f"{config.owner_id!r}."
     )
-    if remainder := len(foreign_markers) - len(owner_zones):
+    if n_skipped := len(foreign_markers) - len(owner_zones):
         print(
-            f"Zones that still belong to other owner ids: {remainder}. Repeat the command for each "
+            f"Zones that still belong to other owner ids: {n_skipped}. Repeat the command for each "
             "owner id."
         )
     print("Run 'dnslbctl sync' to make a running dnslb start updating the adopted zones now.")
-    return int(bool(markers.problems or remainder) or done < len(owner_zones))
+    return int(bool(markers.problems or n_skipped) or done < len(owner_zones))

@@ -10,10 +10,10 @@ from dnslb.cli.framework.arguments import Arguments, parse_arguments
 from dnslb.cli.framework.help_pages import FENCE_RESET_PAGE
 from dnslb.cli.framework.options import ALL_FLAG, YES_FLAG
 from dnslb.cli.framework.provider_access import (
+    call_provider,
     load_command_config,
     prompt_operator,
     sole_provider_config_for,
-    with_provider,
 )
 from dnslb.cli.zones.markers import (
     TIMEOUT_S,
@@ -47,8 +47,8 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     if wants_all_zones(arguments, USAGE):
         return _reset_all(arguments, environ)
     zone = parse_zone_name(arguments.single_positional("zone", USAGE))
-    config = sole_provider_config_for(load_command_config(arguments.flags, environ), zone)
-    marker = with_provider(config, partial(read_zone_marker, config, zone), limit_s=TIMEOUT_S)
+    config = sole_provider_config_for(load_command_config(arguments.daemon_flags, environ), zone)
+    marker = call_provider(config, partial(read_zone_marker, config, zone), limit_s=TIMEOUT_S)
     if marker is None:
         print(f"{zone} has no ownership marker: there is nothing to reset.")
         return 0
@@ -60,7 +60,7 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
             raise DnslbError(
                 f"not confirmed: you typed {reply!r} instead of {zone}; nothing was changed"
             )
-    with_provider(config, lambda at, _: remove_marker(config, zone, marker, at), limit_s=TIMEOUT_S)
+    call_provider(config, lambda at, _: remove_marker(config, zone, marker, at), limit_s=TIMEOUT_S)
     print(f"Removed the ownership marker of {zone}.")
     return 0
 
@@ -70,7 +70,7 @@ def _reset_all(arguments: Arguments, environ: Mapping[str, str] | None) -> int:
 
     Returns 0 if all were removed, else 1. Raises `DnslbError` if the operator does not confirm.
     """
-    config = load_command_config(arguments.flags, environ)
+    config = load_command_config(arguments.daemon_flags, environ)
     markers = read_configured_markers(config)
     if foreign_markers := markers.with_owner(lambda owner: owner != config.owner_id):
         print(

@@ -14,7 +14,7 @@ from functools import partial
 from dnslb.api.text import plural
 from dnslb.cli.framework.arguments import Arguments
 from dnslb.cli.framework.options import ALL_FLAG
-from dnslb.cli.framework.provider_access import provider_configs, with_provider
+from dnslb.cli.framework.provider_access import call_provider, require_providers
 from dnslb.config.config import Config
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.errors import DnslbError, InvalidValue, ProviderConflict, ProviderError, ProviderRefusal
@@ -35,10 +35,10 @@ def require_fence(config: Config, bundle: ProviderBundle) -> Fence:
     Raises `DnslbError` if the provider uses no ownership markers.
     """
     if bundle.fence is None:
-        switch = config.section.marker_off_setting if config.section else ""
-        setting = f" with {switch}" if switch else ""
+        marker_off_setting = config.section.marker_off_setting if config.section else ""
+        setting_note = f" with {marker_off_setting}" if marker_off_setting else ""
         raise DnslbError(
-            f"provider {config.provider_text} uses no ownership marker{setting}, so there is "
+            f"provider {config.provider_text} uses no ownership marker{setting_note}, so there is "
             "no marker to adopt or reset"
         )
     return bundle.fence
@@ -122,12 +122,12 @@ def read_configured_markers(config: Config) -> ZoneMarkers:
     if not config.lbs_and_templates:
         raise DnslbError("no load balancer is configured, so there are no zones to check")
     markers = ZoneMarkers()
-    for provider_config in provider_configs(config):
+    for provider_config in require_providers(config):
         if names := [lb.name for lb in provider_config.lbs_and_templates]:
-            collect = partial(collect_markers, provider_config, names, markers)
-            with_provider(provider_config, collect, limit_s=_timeout_s(names))
-    for sentence in markers.problems:
-        print(sentence)
+            collect_into_markers = partial(collect_markers, provider_config, names, markers)
+            call_provider(provider_config, collect_into_markers, limit_s=_timeout_s(names))
+    for problem in markers.problems:
+        print(problem)
     return markers
 
 
@@ -162,21 +162,21 @@ async def collect_markers(
 def apply_to_zones(config: Config, zones: Mapping[str, FencingToken], action: MarkerAction) -> int:
     """Apply ``action`` to each zone, print any failures, and return the number of successes."""
 
-    async def apply(own: Mapping[str, FencingToken], bundle: ProviderBundle, clock: Clock) -> int:
-        count = 0
-        for zone, marker in own.items():
+    async def apply(batch: Mapping[str, FencingToken], bundle: ProviderBundle, clock: Clock) -> int:
+        success_count = 0
+        for zone, marker in batch.items():
             try:
                 await action(config, zone, marker, bundle)
-                count += 1
+                success_count += 1
             except ProviderError as error:
                 print(f"{zone}: {error}")
-        return count
+        return success_count
 
-    total = 0
-    for cfg in provider_configs(config):
+    total_successes = 0
+    for cfg in require_providers(config):
         if own := {zone: token for zone, token in zones.items() if config.is_served_by(zone, cfg)}:
-            total += with_provider(cfg, partial(apply, own), limit_s=_timeout_s(own))
-    return total
+            total_successes += call_provider(cfg, partial(apply, own), limit_s=_timeout_s(own))
+    return total_successes
 
 
 def _timeout_s(zones: Collection[str]) -> float:
@@ -185,8 +185,8 @@ def _timeout_s(zones: Collection[str]) -> float:
 
 def format_zone_list(zones: Collection[str]) -> str:
     shown_zones = sorted(zones)[:_ZONES_SHOWN_MAX]
-    overflow = len(zones) - len(shown_zones)
-    return ", ".join(shown_zones) + (f" and {plural(overflow, 'more zone')}" if overflow else "")
+    n_omitted = len(zones) - len(shown_zones)
+    return ", ".join(shown_zones) + (f" and {plural(n_omitted, 'more zone')}" if n_omitted else "")
 
 
 TIMEOUT_S = 60.0

@@ -33,13 +33,13 @@ from dnslb.cli.check.provider_readonly import (
 )
 from dnslb.cli.framework.arguments import parse_arguments
 from dnslb.cli.framework.async_runner import run_async
-from dnslb.cli.framework.help_pages import PLAN
+from dnslb.cli.framework.help_pages import PLAN_PAGE
 from dnslb.cli.framework.options import APPLY_FLAG, CHECK, JSON_FLAG
 from dnslb.cli.framework.provider_access import load_required_config
 from dnslb.cli.zones.plan_apply import (
-    apply_advice,
     apply_plan,
     explain_plan_difference,
+    fetch_apply_advice,
     fetch_leader_changes,
     format_plan_differences,
     net_changes,
@@ -61,13 +61,13 @@ from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import NOT_READY, Status, StatusAlert
 from dnslb.net.system.path_checks import exists
 
-USAGE = PLAN.usage
+USAGE = PLAN_PAGE.usage
 OBSERVE_S_MAX = 300.0
 SETTLE_TIMEOUT_S = 30.0
 STATE_RETRY_S = 5.0
 """How long a failure to read the stored state may last before it is reported."""
 UNHEALTHY_SHOWN_MAX = 20
-_SLACK_S = 0.5
+_UP_AFTER_SLACK_S = 0.5
 _SHOWN_FIELDS = ("zone", "name", "type", "before", "after", "ttl")
 _DRY_RUN_ALERT_KIND = Kind.DRY_RUN_VOTER
 """The kind of the alert that a voter is in dry-run mode.
@@ -88,13 +88,13 @@ class _WriteDenied(ProviderFinding):
 
 
 def run(
-    argv: Sequence[str], *, requires_readiness: bool = False, shown_names: Mapping[str, str] = {}
+    argv: Sequence[str], *, requires_readiness: bool = False, display_names: Mapping[str, str] = {}
 ) -> int:
     """Run ``dnslb plan``, and return 0 if nothing would change in DNS or 2 if something would.
 
     Raises `DnslbError` on any error. It also counts as an error if something could not be checked,
     or if ``--apply`` did not apply the plan. With ``requires_readiness``, so does a name that could
-    not fail over. ``shown_names`` maps temporary files to the names that warnings use for them.
+    not fail over. ``display_names`` maps temporary files to the names that warnings use for them.
     """
     arguments = parse_arguments(argv, (JSON_FLAG, CHECK, APPLY_FLAG), USAGE, defer_errors=True)
     arguments.reject_unknown_flags()
@@ -106,9 +106,9 @@ def run(
                 f"{'--json' if as_json else '--check'} cannot be combined with --apply, which "
                 "reports its result in the exit code"
             )
-    config = load_required_config(arguments.flags, os.environ)
+    config = load_required_config(arguments.daemon_flags, os.environ)
     for warning in map(str, config.warnings):
-        for file, name in shown_names.items():
+        for file, name in display_names.items():
             warning = warning.replace(file, name)  # noqa: PLW2901
         print(f"dnslb: warning: {warning}", file=sys.stderr)
     if not config.provider_configs:
@@ -116,7 +116,7 @@ def run(
     if config.local_agent is None:
         return _plan_from_daemon(config, as_json, apply_id, is_check=arguments[CHECK])
     if apply_id is not None:
-        return _apply(config, apply_id)
+        return _apply_via_daemon(config, apply_id)
     status, refusals = _plan_locally(config)
     code = _print_plan_json(status, refusals) if as_json else _print_plan(status, refusals, config)
     if requires_readiness:
@@ -128,23 +128,23 @@ def run(
 
 def _fail_if_critical(problems: Iterable[_Problem]) -> None:
     """Raise `DnslbError` with the first critical problem, if there is one."""
-    if errors := [sentence for severity, _, sentence in problems if severity == "critical"]:
+    if errors := [message for severity, _, message in problems if severity == "critical"]:
         suffix = f" (and {plural(len(errors) - 1, 'more critical problem')})" if errors[1:] else ""
         raise DnslbError(f"--check failed: {errors[0]}{suffix}")
 
 
 def _check_readiness(status: Status, refusals: list[ProviderFinding]) -> None:
     """Raise `DnslbError` if a name could not fail over. The plan has already shown why."""
-    step = "(see above); fix the cause, then check again with dnslb plan"
+    advice = "(see above); fix the cause, then check again with dnslb plan"
     for alert in status.attention:
         if alert.kind == NOT_READY:
-            raise DnslbError(f"{alert.subject} cannot fail over {step}")
+            raise DnslbError(f"{alert.subject} cannot fail over {advice}")
     for finding in refusals:
         if isinstance(finding, _WriteDenied):
-            raise DnslbError(f"names in {finding.subject} cannot fail over {step}")
+            raise DnslbError(f"names in {finding.subject} cannot fail over {advice}")
 
 
-def _apply(config: Config, apply_id: str) -> int:
+def _apply_via_daemon(config: Config, apply_id: str) -> int:
     """Have the running daemon apply the plan ``apply_id``, and return 0 once DNS matches it.
 
     If the daemon's plan differs, print the differences and raise `DnslbError`.
@@ -165,8 +165,8 @@ def _apply(config: Config, apply_id: str) -> int:
         raise _outdated_plan_error(apply_id)
     for line in format_plan_differences(local_changes, daemon_changes):
         print(line)
-    note = run_async(partial(explain_plan_difference, config, local_changes, daemon_changes))
-    raise DnslbError(f"nothing was changed, because the running dnslb has a different plan: {note}")
+    hint = run_async(partial(explain_plan_difference, config, local_changes, daemon_changes))
+    raise DnslbError(f"nothing was changed, because the running dnslb has a different plan: {hint}")
 
 
 def _outdated_plan_error(id_: str) -> DnslbError:
@@ -208,15 +208,15 @@ def _plan_from_daemon(config: Config, as_json: bool, id_: str | None, *, is_chec
     alerts = [alert for alert in status["attention"] if alert["severity"] != "info"]
     problems = [(alert["severity"], alert["subject"], alert["sentence"]) for alert in alerts]
     if as_json:
-        code = _print_json(changes, unread_zones, problems, notes)
+        exit_code = _print_json(changes, unread_zones, problems, notes)
     else:
         _print_notes(notes)
-        code = _print_daemon_plan(config, alerts, changes, unread_zones)
+        exit_code = _print_daemon_plan(config, alerts, changes, unread_zones)
     if is_check:
         _fail_if_critical(problems)
-    if code and id_ is not None:
+    if exit_code and id_ is not None:
         raise _outdated_plan_error(id_)
-    return code
+    return exit_code
 
 
 def _print_daemon_plan(
@@ -232,7 +232,7 @@ def _print_daemon_plan(
     if not changes:
         print("nothing would change")
         return 0
-    if advice := run_async(partial(apply_advice, config, net_changes(changes))):
+    if advice := run_async(partial(fetch_apply_advice, config, net_changes(changes))):
         print(advice)
     return 2
 
@@ -256,21 +256,21 @@ def _isolated_config(config: Config, directory: Path) -> Config:
     """Return the configuration for a dry run in ``directory`` that shares no state or port with the
     daemon.
     """
-    state = directory / "state"
-    state.mkdir(mode=0o700)
+    state_dir = directory / "state"
+    state_dir.mkdir(mode=0o700)
     state_file = config.state_dir / "state.json"
-    raft = config.raft
-    if raft is not None:
-        copy_store(raft.directory, state)
-        raft = replace(raft, directory=state)
+    raft_config = config.raft
+    if raft_config is not None:
+        copy_store(raft_config.directory, state_dir)
+        raft_config = replace(raft_config, directory=state_dir)
     elif exists(state_file):
-        shutil.copyfile(state_file, state / state_file.name)
+        shutil.copyfile(state_file, state_dir / state_file.name)
     return replace(
         config,
-        raft=raft,
+        raft=raft_config,
         agents=(config.instance_id,),
         dry_run=True,
-        state_dir=state,
+        state_dir=state_dir,
         control_socket=directory / "plan.sock",
         healthd=None,
         is_port_explicit=False,
@@ -292,7 +292,7 @@ async def _run_dry_instance(config: Config) -> tuple[Status, list[ProviderFindin
                 lambda status: _is_fully_observed(instance.settings, status)
             )
             up_after_s = max((lb.policy.up_after_s for lb in config.lbs_and_templates), default=0.0)
-            await trio.sleep(up_after_s + _SLACK_S)
+            await trio.sleep(up_after_s + _UP_AFTER_SLACK_S)
             # Wait for the health states to settle, which takes longer on a busy machine and for
             # endpoints that have been flapping.
             with trio.move_on_after(SETTLE_TIMEOUT_S):
@@ -338,12 +338,12 @@ async def _find_write_refusals(instance: Instance) -> list[ProviderFinding]:
             names_by_zone.setdefault(change.zone, set()).add(change.key.name)
     for name, view in sorted(status.zones.items()):
         if not view.error:
-            names = names_by_zone.get(name, set())
+            changed_names = names_by_zone.get(name, set())
             bundle = instance.providers.bundles[view.provider]
             # If no name in the zone changes, only write access to the ownership marker is tested.
             # Skip even that if the zone is already known not to be writable, because the test would
             # probably report the same problem again.
-            probe_names = names if names or not view.blockers else None
+            probe_names = changed_names if changed_names or not view.blockers else None
             findings += await _find_zone_refusals(name, probe_names, bundle, config.owner_id)
             if not view.blockers and (finding := await check_untested_precondition(bundle, name)):
                 findings.append(_WriteDenied(*finding) if finding.level == "error" else finding)
@@ -371,8 +371,8 @@ async def _find_zone_refusals(
 
 def _is_fully_observed(settings: Settings, status: Status) -> bool:
     """Return whether all endpoints are checked, and all zones are read or have failed."""
-    unknown_zones = [alert.subject for alert in status.attention if alert.kind == Kind.ZONE_UNKNOWN]
-    failing_providers = {settings.provider_of(name).name for name in unknown_zones}
+    failed_names = [alert.subject for alert in status.attention if alert.kind == Kind.ZONE_UNKNOWN]
+    failing_providers = {settings.provider_of(name).name for name in failed_names}
     pending_names = _unread_names(status) - _names_in_failed_zones(status)
     return status.gate is None and all(
         settings.provider_of(name).name in failing_providers for name in pending_names
@@ -388,38 +388,38 @@ def is_settled(status: Status) -> bool:
     later, or HTTP checks that auto-detection adds, so each of them needs its first check result.
     A new name with a healthy standby must have finished waiting for its primary.
     """
-    if any(view.living and view.rule == "unknown" for view in status.loadbalancers.values()):
+    if any(lb.living and lb.rule == "unknown" for lb in status.loadbalancers.values()):
         return False
-    degraded_lbs = (view for view in status.loadbalancers.values() if view.living < view.total)
+    degraded_lbs = (lb for lb in status.loadbalancers.values() if lb.living < lb.total)
     return status.gate is None and not any(
         (entry.verdict.state == "up" and entry.counts_as != "living" and entry.override is None)
         or (
-            (view.sources or is_page_check(entry.endpoint.monitor))
+            (lb.sources or is_page_check(entry.endpoint.monitor))
             and not (entry.verdict.ups or entry.verdict.downs)
         )
-        for view in degraded_lbs
-        for entry in view.endpoints
+        for lb in degraded_lbs
+        for entry in lb.endpoints
     )
 
 
 def _unread_names(status: Status) -> set[str]:
     """Return the names whose records have not been read, except those that are in no zone."""
     zoneless_names = {alert.subject for alert in status.attention if alert.kind == Kind.NO_ZONE}
-    views = status.loadbalancers.values()
-    return {view.name for view in views if view.published is None} - zoneless_names
+    lb_views = status.loadbalancers.values()
+    return {lb.name for lb in lb_views if lb.published is None} - zoneless_names
 
 
 def _names_in_failed_zones(status: Status) -> set[str]:
     """Return the names in zones whose latest read failed."""
     failing_zones = {name for name, zone in status.zones.items() if zone.error}
-    return {view.name for view in status.loadbalancers.values() if view.zone in failing_zones}
+    return {lb.name for lb in status.loadbalancers.values() if lb.zone in failing_zones}
 
 
 def _open_changes(status: Status) -> list[Change]:
-    return [change_message(view) for view in status.changes if view.state in _OPEN_STATES]
+    return [change_message(change) for change in status.changes if change.state in _OPEN_STATES]
 
 
-def _problems(status: Status) -> list[StatusAlert]:
+def _problem_alerts(status: Status) -> list[StatusAlert]:
     """Return the warnings and critical alerts to show alongside the changes."""
     return [
         alert
@@ -436,12 +436,12 @@ def _errors(findings: list[ProviderFinding]) -> list[ProviderFinding]:
 
 def _notes(status: Status, findings: list[ProviderFinding]) -> list[str]:
     """Return informational notes, which do not affect the exit code."""
-    zones: dict[str, list[str]] = {}
+    by_note: dict[str, list[str]] = {}
     for finding in findings:
         if finding.level != "error":
-            zones.setdefault(finding.sentence, []).append(finding.subject)
+            by_note.setdefault(finding.sentence, []).append(finding.subject)
     notes = [f"{a.sentence}; {a.next}" for a in status.attention if a.kind == LONG_TTL]
-    return notes + [f"{join_limited(names, 3)}: {sentence}" for sentence, names in zones.items()]
+    return notes + [f"{join_limited(names, 3)}: {note}" for note, names in by_note.items()]
 
 
 def _print_notes(notes: list[str]) -> None:
@@ -450,7 +450,7 @@ def _print_notes(notes: list[str]) -> None:
 
 
 def _all_problems(status: Status, refusals: list[ProviderFinding]) -> list[_Problem]:
-    alerts = ((alert.severity, alert.subject, alert.sentence) for alert in _problems(status))
+    alerts = ((alert.severity, alert.subject, alert.sentence) for alert in _problem_alerts(status))
     return [*alerts, *(("critical", error.subject, error.sentence) for error in _errors(refusals))]
 
 
@@ -497,23 +497,23 @@ def _print_plan(status: Status, refusals: list[ProviderFinding], config: Config)
         for change in open_changes:
             _print_change(change)
         raise DnslbError(f"cannot determine what would change for {join_limited(unread_names, 3)}")
-    if empty := [lb.name for lb in status.loadbalancers.values() if lb.sources and not lb.total]:
-        print(f"the plan omits {join_limited(empty, 3)}, for which no endpoints were discovered")
-    subjects = {finding.subject for finding in _errors(refusals)}
+    if lb_names := [lb.name for lb in status.loadbalancers.values() if lb.sources and not lb.total]:
+        print(f"the plan omits {join_limited(lb_names, 3)}, for which no endpoints were discovered")
+    error_zones = {finding.subject for finding in _errors(refusals)}
     if not open_changes:
-        caveat = f" now, but dnslb cannot update {join_limited(sorted(subjects), 3)} (see above)"
-        if not subjects:
-            is_critical = any(alert.severity == "critical" for alert in _problems(status))
+        caveat = f" now, but dnslb cannot update {join_limited(sorted(error_zones), 3)} (see above)"
+        if not error_zones:
+            is_critical = any(alert.severity == "critical" for alert in _problem_alerts(status))
             caveat = " now, but a critical problem remains (see above)" if is_critical else ""
         print(f"nothing would change{caveat}")
         return 0
     for change in open_changes:
         is_blocked = _is_blocked(status, change["zone"], RRsetKey(change["name"], change["type"]))
         _print_change(change)
-        if is_blocked or change["zone"] in subjects:
+        if is_blocked or change["zone"] in error_zones:
             subject = change["name"] if is_blocked else f"zone {change['zone']}"
             print(f"  this change is blocked by the problem with {subject} (see above)")
-    if advice := run_async(partial(apply_advice, config, net_changes(open_changes))):
+    if advice := run_async(partial(fetch_apply_advice, config, net_changes(open_changes))):
         print(advice)
     return 2
 
@@ -521,7 +521,7 @@ def _print_plan(status: Status, refusals: list[ProviderFinding], config: Config)
 def _print_problems(status: Status, refusals: list[ProviderFinding], config: Config) -> None:
     # These were already printed as warnings about the configuration.
     printed_keys = {(warning.kind, name) for name, warning in find_pitfalls(config.loadbalancers)}
-    for alert in _problems(status):
+    for alert in _problem_alerts(status):
         if alert.part_of is not None or (alert.kind, alert.subject) in printed_keys:
             continue
         print(f"{alert.severity}: {alert.sentence}")
@@ -533,13 +533,13 @@ def _print_problems(status: Status, refusals: list[ProviderFinding], config: Con
 
 def _print_unhealthy_endpoints(status: Status) -> None:
     """Print the unhealthy endpoints with the reason for each."""
-    lbs = (view for view in status.loadbalancers.values() if view.living < view.total)
-    down = ((view.name, e) for view in lbs for e in view.endpoints if e.counts_as != "living")
-    for name, endpoint_view in islice(down, UNHEALTHY_SHOWN_MAX):
+    lbs = (lb for lb in status.loadbalancers.values() if lb.living < lb.total)
+    down_pairs = ((lb.name, e) for lb in lbs for e in lb.endpoints if e.counts_as != "living")
+    for name, endpoint_view in islice(down_pairs, UNHEALTHY_SHOWN_MAX):
         address = endpoint_view.endpoint.address.removesuffix(".")
         print(f"{address} ({endpoint_view.endpoint.monitor.url}) in {name}: {endpoint_view.reason}")
-    if overflow := sum(1 for _ in down):
-        print(f"{overflow} more endpoint{'s are' if overflow > 1 else ' is'} unhealthy")
+    if omitted_count := sum(1 for _ in down_pairs):
+        print(f"{omitted_count} more endpoint{'s are' if omitted_count > 1 else ' is'} unhealthy")
 
 
 def _print_change(change: Change) -> None:

@@ -37,7 +37,7 @@ POLL_INTERVAL_S = 0.2
 DIFFERENCES_SHOWN_MAX = 20
 _AUTO_APPLY_NOTE = "it applies these changes automatically, except those that it holds for approval"
 _OPEN_STATES = ("applying", "pending", "held")
-_ID = re.compile(r"[0-9a-f]{12}")
+_PLAN_ID_PATTERN = re.compile(r"[0-9a-f]{12}")
 _CHANGE_ID = re.compile(r"[0-9a-f]{8}")
 
 
@@ -66,8 +66,8 @@ def net_changes(changes: Iterable[Change]) -> tuple[NetChange, ...]:
     for change in sorted((c for c in changes if c["state"] in _OPEN_STATES), key=_effect_order):
         for rtype, old_values, new_values in _split_by_record_type(change):
             key = (change["zone"], change["name"], rtype)
-            original = by_key[key].before if key in by_key else old_values
-            by_key[key] = NetChange(*key, original, new_values, change["ttl"] if new_values else 0)
+            baseline = by_key[key].before if key in by_key else old_values
+            by_key[key] = NetChange(*key, baseline, new_values, change["ttl"] if new_values else 0)
     return tuple(sorted(by_key.values()))
 
 
@@ -100,21 +100,21 @@ def plan_id(changes: Sequence[NetChange]) -> str:
     return digest_of(tuple(map(tuple, changes)), 6).hex()
 
 
-async def apply_advice(config: Config, changes: Sequence[NetChange]) -> str | None:
+async def fetch_apply_advice(config: Config, changes: Sequence[NetChange]) -> str | None:
     """Return advice on getting the running leader to make these changes, or None if no daemon
     responds.
     """
-    socket = _find_socket(config)
+    socket_path = _find_socket(config)
     with trio.move_on_after(ADVICE_TIMEOUT_S), suppress(CommandRefused, LocalError):
-        status: Status = (await call_control_api(socket, "/status")).value
+        status: Status = (await call_control_api(socket_path, "/status")).body
         _check_leader(status)
-        api_changes: list[Change] = (await call_control_api(socket, "/changes")).value
+        api_changes: list[Change] = (await call_control_api(socket_path, "/changes")).body
         daemon_changes = net_changes(api_changes)
         if daemon_changes != tuple(changes):
             reason = await explain_plan_difference(config, changes, daemon_changes)
             return f"the running dnslb has a different plan: {reason}"
-        if (pause := _blocking_pause(changes, status)) is not None:
-            return pause
+        if (pause_message := _describe_blocking_pause(changes, status)) is not None:
+            return pause_message
         zones = {change.zone for change in changes}
         if errors := [z["error"] for z in status["zones"] if z["error"] and z["name"] in zones]:
             return f"the running dnslb cannot apply all of these changes: {errors[0]}"
@@ -145,9 +145,9 @@ async def fetch_leader_changes(
     Raises `DnslbError` if no daemon is running or there is no usable leader. With ``to_write``, a
     daemon in dry-run mode is rejected too.
     """
-    socket = _find_socket(config)
+    socket_path = _find_socket(config)
     try:
-        status: Status = (await call_control_api(socket, "/status")).value
+        status: Status = (await call_control_api(socket_path, "/status")).body
     except DaemonNotRunning as error:
         advice = (
             f"and {_AUTO_APPLY_NOTE}" if to_write else "with --dry-run if it must not write to DNS"
@@ -155,10 +155,10 @@ async def fetch_leader_changes(
         raise LocalError(f"{error}; start it, {advice}") from error
     if to_write or not status["dry_run"]:
         _check_leader(status)
-    response = await call_control_api(socket, "/changes")
+    response = await call_control_api(socket_path, "/changes")
     if stale_reason := response.headers.get(STALE_HEADER.lower()):
         raise CommandRefused(f"cannot reach the leader, so nothing was changed: {stale_reason}")
-    return status, [change for change in response.value if change["state"] in _OPEN_STATES]
+    return status, [change for change in response.body if change["state"] in _OPEN_STATES]
 
 
 async def apply_plan(config: Config, expected_id: str) -> tuple[NetChange, ...] | None:
@@ -171,22 +171,22 @@ async def apply_plan(config: Config, expected_id: str) -> tuple[NetChange, ...] 
     changes = net_changes(rows)
     if plan_id(changes) != expected_id:
         return changes
-    if (pause := _blocking_pause(changes, status)) is not None:
-        raise CommandRefused(f"nothing was changed: {pause}")
-    socket = _find_socket(config)
+    if (pause_message := _describe_blocking_pause(changes, status)) is not None:
+        raise CommandRefused(f"nothing was changed: {pause_message}")
+    socket_path = _find_socket(config)
     held_changes = [change for change in rows if change["state"] == "held"]
-    _check_rejected(held_changes, (await call_control_api(socket, "/overrides")).value)
-    left = [change["id"] for change in held_changes]
-    while ids := left[:APPROVALS_MAX]:
+    _fail_if_rejected(held_changes, (await call_control_api(socket_path, "/overrides")).body)
+    queue = [change["id"] for change in held_changes]
+    while batch_ids := queue[:APPROVALS_MAX]:
         reason = f"dnslb plan --apply {expected_id}"
         await call_control_api(
-            socket, "/commands", {"kind": "approve", "subjects": ids, "reason": reason}
+            socket_path, "/commands", {"kind": "approve", "subjects": batch_ids, "reason": reason}
         )
-        if left := left[APPROVALS_MAX:]:
+        if queue := queue[APPROVALS_MAX:]:
             # Approving one name's configuration also approves that of its table's other names.
-            rows = (await call_control_api(socket, "/changes")).value
-            left = [item["id"] for item in rows if item["state"] == "held" and item["id"] in left]
-    rows = await _wait_until_applied(socket, changes)
+            rows = (await call_control_api(socket_path, "/changes")).body
+            queue = [c["id"] for c in rows if c["state"] == "held" and c["id"] in queue]
+    rows = await _wait_until_applied(socket_path, changes)
     for change in changes:
         print(_describe_outcome(change, rows))
     return None
@@ -194,7 +194,7 @@ async def apply_plan(config: Config, expected_id: str) -> tuple[NetChange, ...] 
 
 def validate_plan_id(text: str) -> None:
     """Raise `CommandRefused` unless ``text`` has the format of a plan ID."""
-    if _ID.fullmatch(text):
+    if _PLAN_ID_PATTERN.fullmatch(text):
         return
     hint = f"; to approve a single change, run dnslbctl approve {text}" * bool(
         _CHANGE_ID.fullmatch(text)
@@ -222,7 +222,7 @@ def _check_leader(status: Status) -> None:
         )
 
 
-def _blocking_pause(changes: Iterable[NetChange], status: Status) -> str | None:
+def _describe_blocking_pause(changes: Iterable[NetChange], status: Status) -> str | None:
     """Return a message about the pause that blocks any of these changes, or None."""
     providers = {zone["name"]: zone.get("provider", "") for zone in status["zones"]}
     names = {s for c in changes for s in covering_scopes(providers.get(c.zone, ""), c.zone, c.name)}
@@ -234,7 +234,7 @@ def _blocking_pause(changes: Iterable[NetChange], status: Status) -> str | None:
     return None
 
 
-def _check_rejected(held_changes: Iterable[Change], overrides: Iterable[StandingOrder]) -> None:
+def _fail_if_rejected(held_changes: Iterable[Change], overrides: Iterable[StandingOrder]) -> None:
     """Raise `CommandRefused` if an operator has rejected one of the held changes.
 
     The operator who applies the plan may not know about the rejection.
@@ -248,27 +248,27 @@ def _check_rejected(held_changes: Iterable[Change], overrides: Iterable[Standing
             )
 
 
-async def _wait_until_applied(socket: Path, changes: Sequence[NetChange]) -> list[Change]:
+async def _wait_until_applied(socket_path: Path, changes: Sequence[NetChange]) -> list[Change]:
     """Wait until the changes are applied, and return the leader's list of changes.
 
     Raises `CommandRefused` with the reason if one fails or times out.
     """
     rows: list[Change] = []
-    left: list[Change] = []
+    open_changes: list[Change] = []
     with trio.move_on_after(APPLY_WAIT_S_MAX):
         while True:
-            rows = (await call_control_api(socket, "/changes")).value
+            rows = (await call_control_api(socket_path, "/changes")).body
             pending_keys = {change.key for change in net_changes(rows)} & {c.key for c in changes}
             names = {name for _, name, _ in pending_keys}
-            left = [c for c in rows if c["state"] in _OPEN_STATES and c["name"] in names]
-            if all(change["error"] for change in left):
+            open_changes = [c for c in rows if c["state"] in _OPEN_STATES and c["name"] in names]
+            if all(change["error"] for change in open_changes):
                 break
             await trio.sleep(POLL_INTERVAL_S)
-    if left:
-        reason = left[0]["error"] or left[0]["reason"]
+    if open_changes:
+        reason = open_changes[0]["error"] or open_changes[0]["reason"]
         raise CommandRefused(
-            f"the plan is not fully applied yet: the change to {left[0]['name']} "
-            f"{left[0]['type']} is outstanding ({reason}); see dnslbctl changes"
+            f"the plan is not fully applied yet: the change to {open_changes[0]['name']} "
+            f"{open_changes[0]['type']} is outstanding ({reason}); see dnslbctl changes"
         )
     return rows
 
@@ -287,18 +287,18 @@ def _describe_outcome(change: NetChange, rows: Iterable[Change]) -> str:
 
 
 def format_plan_differences(
-    ours: Sequence[NetChange], theirs: Sequence[NetChange]
+    cli_plan: Sequence[NetChange], live_plan: Sequence[NetChange]
 ) -> Iterator[str]:
     """Yield lines that compare our plan with the leader's, for each RRset where they differ."""
-    here, there = ({change.key: change for change in side} for side in (ours, theirs))
+    here, there = ({change.key: change for change in changes} for changes in (cli_plan, live_plan))
     differing_keys = sorted(key for key in here | there if here.get(key) != there.get(key))
     for key in differing_keys[:DIFFERENCES_SHOWN_MAX]:
         zone, name, rtype = key
         yield f"{name} {rtype}  (zone {zone})"
         yield f"  this plan:         {_describe_change(here.get(key))}"
         yield f"  the running dnslb: {_describe_change(there.get(key))}"
-    if (overflow := len(differing_keys) - DIFFERENCES_SHOWN_MAX) > 0:
-        yield f"and {plural(overflow, 'more difference')}"
+    if (omitted_count := len(differing_keys) - DIFFERENCES_SHOWN_MAX) > 0:
+        yield f"and {plural(omitted_count, 'more difference')}"
 
 
 def _describe_change(change: NetChange | None) -> str:
@@ -311,8 +311,8 @@ async def explain_plan_difference(
     config: Config, local_changes: Sequence[NetChange], daemon_changes: Sequence[NetChange]
 ) -> str:
     """Return the likely reason why the leader's plan differs from ours, with advice."""
-    socket = _find_socket(config)
-    status: Status = (await call_control_api(socket, "/status")).value
+    socket_path = _find_socket(config)
+    status: Status = (await call_control_api(socket_path, "/status")).body
     if status["gate"] is not None:
         return f"it is not updating DNS yet ({status['gate']})"
     differences = sorted(set(local_changes) ^ set(daemon_changes))
@@ -321,7 +321,7 @@ async def explain_plan_difference(
             return f"it has a problem with zone {zone['name']}: {zone['error']}"
     names = sorted({change.name for change in differences})
     for name in names[:DIFFERENCES_SHOWN_MAX]:
-        if not await _daemon_has_same_endpoints(socket, config, name):
+        if not await _daemon_has_same_endpoints(socket_path, config, name):
             return (
                 f"it has a different configuration for {name}; run dnslbctl reload to make it "
                 "reread its configuration file"
@@ -344,10 +344,10 @@ async def _daemon_has_same_endpoints(socket: Path, config: Config, name: str) ->
         """
         return "" if address in bare_addresses else endpoint, address, priority
 
-    wanted = set() if lb is None else {key(e.label, e.address, e.priority) for e in lb.endpoints}
+    cfg_keys = set() if lb is None else {key(e.label, e.address, e.priority) for e in lb.endpoints}
     try:
-        endpoints: list[Endpoint] = (await call_control_api(socket, f"/endpoints?lb={name}")).value
+        endpoints: list[Endpoint] = (await call_control_api(socket, f"/endpoints?lb={name}")).body
     except CommandRefused:
         return lb is None
-    known = {key(entry["endpoint"], entry["address"], entry["priority"]) for entry in endpoints}
-    return wanted <= known if lb is not None and lb.sources else wanted == known
+    live_keys = {key(entry["endpoint"], entry["address"], entry["priority"]) for entry in endpoints}
+    return cfg_keys <= live_keys if lb is not None and lb.sources else cfg_keys == live_keys

@@ -15,7 +15,7 @@ from typing import NamedTuple, TypeVar
 
 from dnslb.config.syntax.errors import typo_hint
 from dnslb.config.syntax.yaml_nodes import Node, YamlFile
-from dnslb.config.tables.kubernetes_source import NAMESPACE
+from dnslb.config.tables.kubernetes_source import NAMESPACE_PATTERN
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.endpoint_input_parsing import parse_address
 from dnslb.model.balancers.site_names import to_site
@@ -67,23 +67,23 @@ class GroupReader:
         self._file = file
         self._warn = warn
 
-    def keys(self, group: Node) -> Mapping[str, Node]:
+    def read(self, group: Node) -> Mapping[str, Node]:
         """Return the entries of one group in a targets file, by key, and warn about keys that are
         ignored.
         """
         for key, _ in group.entries or ():
             name = key.text or ""
             if name.lower() in _LABELS:
-                self._ignored(key, f"key {_quoted(name)} is ignored here; move it into labels")
+                self._ignored(key, f"key {_quote(name)} is ignored here; move it into labels")
             elif name not in _GROUP_KEYS:
                 hint = (
                     typo_hint(name.lower(), _GROUP_KEYS) or "; expected the keys targets and labels"
                 )
-                self._ignored(key, f"unknown key {_quoted(name)} is ignored{hint}")
+                self._ignored(key, f"unknown key {_quote(name)} is ignored{hint}")
         return self._by_key(group, _GROUP_KEYS)
 
-    def labels(self, node: Node | None) -> Labels:
-        """Read the value of a group's key ``labels``."""
+    def read_labels(self, node: Node | None) -> Labels:
+        """Read the value of a group's key ``read_labels``."""
         if node is None or node.is_null:
             return Labels("", 0, "")
         if node.entries is None:
@@ -92,14 +92,14 @@ class GroupReader:
         self._report_typos(node, [name for name in _LABELS if name not in labels])
         if (address := labels.get("address")) is not None and address.entries is not None:
             raise InvalidValue(f"{self._file.where(address.line)}: {_ONE_ADDRESS_HINT}")
-        address, priority, site = (self._scalar(labels, name) for name in _LABELS)
+        address, priority, site = (self._scalar_label(labels, name) for name in _LABELS)
         return Labels(
-            self.value(address, parse_address) if address else "",
-            self.value(priority, _read_priority) if priority else 0,
-            self._site(site) if site else "",
+            self.parse_value(address, parse_address) if address else "",
+            self.parse_value(priority, _read_priority) if priority else 0,
+            self._read_site(site) if site else "",
         )
 
-    def declared_name(self, group: Node, labels: Node | None) -> str:
+    def read_declared_name(self, group: Node, labels: Node | None) -> str:
         """Return a group's label ``name`` in canonical form; "" with a warning if it has none."""
         node = self._by_key(labels, ("name",)).get("name") if labels else None
         if node is not None and not node.is_null and (name := (node.text or "").strip()):
@@ -107,16 +107,16 @@ class GroupReader:
                 name = to_name(name)
             return name
         # A group without the label may be meant only for endpoints-from.
-        report = self._ignored if node else self._warn_converted
-        report(group, "this group declares no name; set its label name to a host name")
+        emit_warning = self._ignored if node else self._warn_converted
+        emit_warning(group, "this group declares no name; set its label name to a host name")
         return ""
 
-    def namespace(self, labels: Node) -> str:
-        """Return the label ``namespace``, or ""."""
-        node = self._scalar(self._by_key(labels, ("namespace",)), "namespace")
-        return self.value(node, _read_namespace) if node else ""
+    def read_namespace(self, labels: Node) -> str:
+        """Return the label ``read_namespace``, or ""."""
+        node = self._scalar_label(self._by_key(labels, ("namespace",)), "namespace")
+        return self.parse_value(node, _read_namespace) if node else ""
 
-    def value(self, node: Node, parse: Callable[[str], T]) -> T:
+    def parse_value(self, node: Node, parse: Callable[[str], T]) -> T:
         """Convert a scalar with ``parse``, and add its line to any error."""
         try:
             return parse("" if node.is_null else (node.text or "").strip())
@@ -124,25 +124,25 @@ class GroupReader:
             raise InvalidValue(f"{self._file.where(node.line)}: {error}") from error
 
     def _by_key(self, mapping: Node, used_keys: tuple[str, ...]) -> dict[str, Node]:
-        values: dict[str, Node] = {}
+        nodes_by_key: dict[str, Node] = {}
         for key, value in mapping.entries or ():
-            if (name := key.text or "") in values and name in used_keys:
+            if (name := key.text or "") in nodes_by_key and name in used_keys:
                 self._ignored(key, f"duplicate key {name!r}; the earlier value is ignored")
-            values[name] = value
-        return values
+            nodes_by_key[name] = value
+        return nodes_by_key
 
-    def _report_typos(self, labels: Node, absent: list[str]) -> None:
+    def _report_typos(self, labels: Node, unused: list[str]) -> None:
         for key, value in labels.entries or ():
             name = key.text or ""
             word = name[:_QUOTED_LENGTH_MAX].strip().lower()
-            swapped = [label for label in absent if sorted(label) == sorted(word)]
-            if close := swapped or difflib.get_close_matches(word, absent, 1, _TYPO_SIMILARITY_MIN):
-                self._ignored(key, f"label {_quoted(name)} is ignored; did you mean {close[0]}?")
+            matches = [label for label in unused if sorted(label) == sorted(word)]
+            if hints := matches or difflib.get_close_matches(word, unused, 1, _TYPO_SIMILARITY_MIN):
+                self._ignored(key, f"label {_quote(name)} is ignored; did you mean {hints[0]}?")
             elif value.entries is not None and name not in _LABELS:
                 text = "its value is a nested mapping; move the nested keys directly under labels"
-                self._ignored(key, f"label {_quoted(name)} is ignored: {text}")
+                self._ignored(key, f"label {_quote(name)} is ignored: {text}")
 
-    def _scalar(self, labels: Mapping[str, Node], name: str) -> Node | None:
+    def _scalar_label(self, labels: Mapping[str, Node], name: str) -> Node | None:
         node = labels.get(name)
         if node is None or node.is_null:
             return None
@@ -151,7 +151,7 @@ class GroupReader:
             raise InvalidValue(f"{location}: expected the label {name} to be a string")
         return node if node.text.strip() else None
 
-    def _site(self, node: Node) -> str:
+    def _read_site(self, node: Node) -> str:
         """Return the site name from a ``site`` label.
 
         Other programs generate this label, so an invalid name is converted or ignored, never an
@@ -173,8 +173,8 @@ class GroupReader:
         return site
 
     def _normalize_site(self, node: Node, text: str) -> str:
-        letters = unicodedata.normalize("NFKD", text.casefold())
-        unaccented_text = "".join(char for char in letters if not unicodedata.combining(char))
+        nfkd_text = unicodedata.normalize("NFKD", text.casefold())
+        unaccented_text = "".join(char for char in nfkd_text if not unicodedata.combining(char))
         try:
             # Letters without an ASCII form are kept and fail validation, because dropping them
             # could merge two sites.
@@ -182,11 +182,11 @@ class GroupReader:
         except InvalidValue:
             self._ignored(
                 node,
-                f"site {_quoted(text)} is ignored; use at most 63 ASCII letters, digits, dots, "
+                f"site {_quote(text)} is ignored; use at most 63 ASCII letters, digits, dots, "
                 "hyphens and underscores",
             )
             return ""
-        self._warn_converted(node, f"site {_quoted(text)} is not a valid name; using {site!r}")
+        self._warn_converted(node, f"site {_quote(text)} is not a valid name; using {site!r}")
         return site
 
     def _ignored(self, node: Node, text: str) -> None:
@@ -196,14 +196,14 @@ class GroupReader:
         self._warn(TargetWarning(f"{self._file.where(node.line)}: {text}", is_ignored=False))
 
 
-def _quoted(text: str) -> str:
+def _quote(text: str) -> str:
     return repr(text[:_QUOTED_LENGTH_MAX])
 
 
 def _read_namespace(text: str) -> str:
-    if not NAMESPACE.fullmatch(text):
+    if not NAMESPACE_PATTERN.fullmatch(text):
         raise InvalidValue(
-            f"invalid namespace {_quoted(text)}: expected at most 63 lower-case letters, digits "
+            f"invalid namespace {_quote(text)}: expected at most 63 lower-case letters, digits "
             "and hyphens"
         )
     return text

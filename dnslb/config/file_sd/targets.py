@@ -25,7 +25,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.net.system.file_io_timeouts import decode_text, read_file
 
 _TARGET_LENGTH_MAX = 2048
-_EXPECTED = 'expected a list of groups such as {"targets": ["10.1.0.2:80"]}'
+_FORMAT_HINT = 'expected a list of groups such as {"targets": ["10.1.0.2:80"]}'
 _PROTOCOLS = ("tcp", "http", "https")
 
 
@@ -44,20 +44,20 @@ def read_declarations(path: str, warn: WarnCallback) -> tuple[DeclaringObject, .
     """
     if problem := _json_problem(path, content := _read_text(path)):
         raise InvalidValue(str(problem))
-    file = _parse(path, content)
+    file = _parse_document(path, content)
     reader, declarations = GroupReader(file, warn), dict[str, DeclaringObject]()
     for group in _groups(file):
-        entries = reader.keys(group)
-        if not (name := reader.declared_name(group, entries.get("labels"))):
+        entries = reader.read(group)
+        if not (name := reader.read_declared_name(group, entries.get("labels"))):
             continue
         entry = declarations.get(name, DeclaringObject("", "", (name,), ()))
         try:
-            namespace = reader.namespace(entries["labels"])
+            namespace = reader.read_namespace(entries["labels"])
             if name in declarations and namespace != entry.namespace:
                 text = "an earlier group of this name has another namespace label"
                 raise InvalidValue(f"{file.where(group.line)}: {text}")
-            added = tuple(map(with_name_to_resolve, _targets(file, reader, group, entries)))
-            declarations[name] = entry._replace(namespace=namespace, targets=entry.targets + added)
+            batch = tuple(map(with_name_to_resolve, _targets(file, reader, group, entries)))
+            declarations[name] = entry._replace(namespace=namespace, targets=entry.targets + batch)
         except InvalidValue as error:
             declarations[name] = entry._replace(error=entry.error or str(error))
     return tuple(declarations.values())
@@ -72,43 +72,43 @@ def _read_text(path: str) -> str:
     except OSError as error:
         raise InvalidValue(f"{path} cannot be read: {error.strerror}") from error
     except UnicodeDecodeError as error:
-        line = error.object.count(b"\n", 0, error.start) + 1
-        raise InvalidValue(f"{path}:{line}: invalid UTF-8; save the file as UTF-8") from error
+        lineno = error.object.count(b"\n", 0, error.start) + 1
+        raise InvalidValue(f"{path}:{lineno}: invalid UTF-8; save the file as UTF-8") from error
 
 
 def parse_targets(
-    file: str, text: str, warn: WarnCallback = lambda warning: None
+    path: str, text: str, warn: WarnCallback = lambda warning: None
 ) -> tuple[ListedTarget, ...]:
     """Parse the text of a targets file. Raises `InvalidValue`, naming the line."""
-    document = _parse(file, text)
+    document = _parse_document(path, text)
     reader = GroupReader(document, warn)
-    batches = (_targets(document, reader, group, reader.keys(group)) for group in _groups(document))
+    batches = (_targets(document, reader, group, reader.read(group)) for group in _groups(document))
     targets = dict.fromkeys(target for group_targets in batches for target in group_targets)
     if len(targets) > ADDRESSES_MAX:
-        raise InvalidValue(f"{file}: lists {len(targets)} targets, more than {ADDRESSES_MAX}")
+        raise InvalidValue(f"{path}: lists {len(targets)} targets, more than {ADDRESSES_MAX}")
     return tuple(targets)
 
 
-def _parse(file: str, text: str) -> YamlFile:
+def _parse_document(path: str, text: str) -> YamlFile:
     # JSON may be indented with tabs, but YAML may not. JSON strings never contain literal tabs.
-    document = parse_yaml(file, text.replace("\t", " ") if text.lstrip()[:1] in "[{" else text)
+    document = parse_yaml(path, text.replace("\t", " ") if text.lstrip()[:1] in "[{" else text)
     if isinstance(document, Problem):
-        raise InvalidValue(str(_json_problem(file, text) or document))
+        raise InvalidValue(str(_json_problem(path, text) or document))
     return document
 
 
-def _json_problem(file: str, text: str) -> Problem | None:
+def _json_problem(path: str, text: str) -> Problem | None:
     """Return the syntax error of a .json file in JSON's terms, or None if there is none."""
-    if file.endswith(".json"):
+    if path.endswith(".json"):
         try:
             json.loads(text)
         except json.JSONDecodeError as error:
             if error.pos >= len(text.rstrip()):
-                return Problem(file, "invalid JSON (unexpected end of file)")
+                return Problem(path, "invalid JSON (unexpected end of file)")
             reason = error.msg[:1].lower() + error.msg[1:].removesuffix(" at")
             hint = lookalike_hint(text.split("\n")[error.lineno - 1])
             return Problem(
-                f"{file}:{error.lineno}", f"invalid JSON ({reason} at column {error.colno}){hint}"
+                f"{path}:{error.lineno}", f"invalid JSON ({reason} at column {error.colno}){hint}"
             )
         except (ValueError, RecursionError):
             pass  # A huge number or deep nesting, which the YAML parser has reported.
@@ -117,7 +117,7 @@ def _json_problem(file: str, text: str) -> Problem | None:
 
 def _groups(file: YamlFile) -> Sequence[Node]:
     if file.root.items is None:
-        raise InvalidValue(f"{file.where(file.root.line)}: {_EXPECTED}")
+        raise InvalidValue(f"{file.where(file.root.line)}: {_FORMAT_HINT}")
     return file.root.items
 
 
@@ -128,10 +128,10 @@ def _targets(
     if targets is not None and targets.is_null:
         return
     if targets is None or targets.items is None:
-        raise InvalidValue(f"{file.where(group.line)}: {_EXPECTED}")
-    address, priority, site = reader.labels(entries.get("labels"))
+        raise InvalidValue(f"{file.where(group.line)}: {_FORMAT_HINT}")
+    address, priority, site = reader.read_labels(entries.get("labels"))
     for node in targets.items:
-        name, target = reader.value(node, _read_target)
+        name, target = reader.parse_value(node, _read_target)
         yield ListedTarget(name, target._replace(address=address, priority=priority, site=site))
 
 

@@ -79,14 +79,14 @@ def scan_arguments(argv: Sequence[str], flags: Mapping[str, Flag[Any]]) -> Itera
             and not text.startswith("-")
         ):
             text = f"-cfg={text}"
-        name, equals, value = text.lstrip("-").partition("=")
+        name, separator, value = text.lstrip("-").partition("=")
         if not name or text.startswith("---") or not text.startswith("-"):
             yield ParsedArgument((text,))
             continue
         name = _resolve_alias(name, flags)
         flag = flags.get(name)
-        if equals or (flag is not None and flag.kind.is_switch):
-            yield ParsedArgument((text,), name, flag, value if equals else "true")
+        if separator or (flag is not None and flag.kind.is_switch):
+            yield ParsedArgument((text,), name, flag, value if separator else "true")
         elif pending_args and not _is_next_flag(pending_args[0], flag, flags):
             yield ParsedArgument((text, pending_args[0]), name, flag, pending_args.pop(0))
         else:
@@ -111,7 +111,7 @@ def read_arguments(
 
     Errors are recorded in ``findings`` and do not stop parsing.
     """
-    texts: dict[str, list[str]] = {}
+    values_by_flag: dict[str, list[str]] = {}
     origins: dict[str, FromFlag] = {}
     previous_arg: ParsedArgument | None = None
     for argument in scan_arguments(argv, flags):
@@ -122,22 +122,22 @@ def read_arguments(
             findings.error(COMMAND_LINE, unknown_flag_error(argument, flags))
         elif value is None:
             findings.error(
-                _origin(argument).where(), f"missing value; expected {flag.kind.expected}"
+                _flag_origin(argument).where(), f"missing value; expected {flag.kind.expected}"
             )
         else:
-            values = texts.setdefault(name, [])
+            values = values_by_flag.setdefault(name, [])
             if values and flag.kind.split is None:
                 findings.warn(
-                    _origin(argument).where(), "given more than once; the last value is used"
+                    _flag_origin(argument).where(), "given more than once; the last value is used"
                 )
                 values.clear()
             values.append(value)
-            origins[name] = _origin(argument)
+            origins[name] = _flag_origin(argument)
         previous_arg = argument
-    return {name: RawValue(tuple(values), origins[name]) for name, values in texts.items()}
+    return {name: RawValue(tuple(values), origins[name]) for name, values in values_by_flag.items()}
 
 
-def _origin(argument: ParsedArgument) -> FromFlag:
+def _flag_origin(argument: ParsedArgument) -> FromFlag:
     """Return the flag that an error about ``argument`` should name.
 
     An alias such as ``-c`` is named as it was typed.
@@ -165,14 +165,14 @@ def _report_stray_argument(
         )
 
 
-def expand_abbreviations(argv: Sequence[str], names: Collection[str]) -> list[str]:
-    """Replace each option that is a prefix of exactly one of ``names`` by that name."""
+def expand_abbreviations(argv: Sequence[str], flag_names: Collection[str]) -> list[str]:
+    """Replace each option that is a prefix of exactly one of ``flag_names`` by that name."""
 
     def expand(text: str) -> str:
-        prefix, equals, value = text.removeprefix("-").removeprefix("-").partition("=")
-        matches = [name for name in names if name.startswith(prefix)]
+        prefix, separator, value = text.removeprefix("-").removeprefix("-").partition("=")
+        matches = [name for name in flag_names if name.startswith(prefix)]
         if text.startswith("-") and prefix and len(matches) == 1:
-            return f"--{matches[0]}{equals}{value}"
+            return f"--{matches[0]}{separator}{value}"
         return text
 
     return [expand(text) for text in argv]

@@ -22,8 +22,8 @@ PROBLEMS_MAX = 1000
 COMMAND_LINE = "command line"
 """The location of an argument that belongs to no known flag. Only JSON output shows it."""
 _VALUE_SHOWN_LENGTH_MAX = 80
-_LINE = re.compile(r":([0-9]+)(?:: |\Z)")
-_BARE_KEY = re.compile(r"[A-Za-z0-9_-]+")
+_LINE_NUMBER_RE = re.compile(r":([0-9]+)(?:: |\Z)")
+_BARE_KEY_RE = re.compile(r"[A-Za-z0-9_-]+")
 
 KeyPath = tuple[str | int, ...]
 """The path to a key in a TOML document, such as ``("lb", "www.example.org", "endpoints", 2)``."""
@@ -44,8 +44,8 @@ class Problem(NamedTuple):
     """Whether the text output omits ``place``, because the sentence is clear without it."""
 
     def __str__(self) -> str:
-        is_omitted = self.is_self_contained or self.place == COMMAND_LINE
-        location = "" if is_omitted else self.file or self.place
+        omits_location = self.is_self_contained or self.place == COMMAND_LINE
+        location = "" if omits_location else self.file or self.place
         return f"{location}: {self.sentence}" if location else self.sentence
 
 
@@ -58,7 +58,7 @@ class ConfigProblems(ConfigError):
         self.warnings = warnings
 
 
-_LOOKALIKES = re.compile("[\u00a0\u2000-\u200b\u2010-\u201f\u202f\u205f\u2212\u3000\ufeff]")
+_LOOKALIKE_RE = re.compile("[\u00a0\u2000-\u200b\u2010-\u201f\u202f\u205f\u2212\u3000\ufeff]")
 
 
 def lookalike_hint(text: str) -> str:
@@ -66,7 +66,7 @@ def lookalike_hint(text: str) -> str:
 
     Such characters usually come from text that was pasted from a web page or a document.
     """
-    match = _LOOKALIKES.search(text)
+    match = _LOOKALIKE_RE.search(text)
     if match is None:
         return ""
     name = unicodedata.name(match[0]).lower()
@@ -86,12 +86,12 @@ class ProblemCollector:
         self._relative_paths: dict[str, Path] = {}
         self._omitted_count = 0
         self.added_count = 0
-        """The number of errors ever added. Unlike `count`, it also grows with a duplicate."""
-        self.source: Path | None = None
+        """The number of errors ever added. Unlike `error_count`, it also grows with a duplicate."""
+        self.file_path: Path | None = None
         """The path of the configuration file, if there is one."""
 
-    def error(self, location: str, sentence: str, file: str = "") -> None:
-        self.add(Problem(location, sentence, file))
+    def error(self, location: str, message: str, file: str = "") -> None:
+        self.add(Problem(location, message, file))
 
     def add(self, problem: Problem) -> None:
         """Record ``problem`` as an error."""
@@ -109,16 +109,16 @@ class ProblemCollector:
         except InvalidValue as error:
             self.error(origin.where(*subpath), str(error))
 
-    def warn(self, location: str, sentence: str) -> None:
+    def warn(self, location: str, message: str) -> None:
         if len(self._warnings) < PROBLEMS_MAX:
-            self._warnings[Problem(location, sentence)] = None
+            self._warnings[Problem(location, message)] = None
 
-    def warn_once(self, location: str, sentence: str) -> None:
+    def warn_once(self, location: str, message: str) -> None:
         """Record a warning, unless the same one was already recorded for another location."""
-        if all(warning.sentence != sentence for warning in self._warnings):
-            self.warn(location, sentence)
+        if all(warning.sentence != message for warning in self._warnings):
+            self.warn(location, message)
 
-    def note_path(self, name: str, path: Path) -> None:
+    def record_path(self, name: str, path: Path) -> None:
         """Record the path given for setting ``name``, so that one warning can list all relative
         paths.
 
@@ -138,17 +138,17 @@ class ProblemCollector:
 
     @property
     def warnings(self) -> tuple[str, ...]:
-        texts = [str(problem) for problem in sorted(self._warnings, key=_line_number)]
-        is_in_cwd = self.source is not None and self.source.absolute().parent == Path.cwd()
-        return (*texts, *(() if is_in_cwd else _relative_path_warnings(self._relative_paths)))
+        messages = [str(problem) for problem in sorted(self._warnings, key=_line_number)]
+        is_in_cwd = self.file_path is not None and self.file_path.absolute().parent == Path.cwd()
+        return (*messages, *(() if is_in_cwd else _relative_path_warnings(self._relative_paths)))
 
-    def pop_errors_after(self, count: int) -> tuple[Problem, ...]:
-        """Remove and return all errors recorded after the first ``count``.
+    def pop_errors_after(self, keep_count: int) -> tuple[Problem, ...]:
+        """Remove and return all errors recorded after the first ``keep_count``.
 
         Nothing is removed if one of them has no location (it affects the whole configuration), or
         if some errors were dropped at the limit.
         """
-        new_errors = tuple(self._problems)[count:]
+        new_errors = tuple(self._problems)[keep_count:]
         if self._omitted_count or not all(problem.place for problem in new_errors):
             return ()
         for problem in new_errors:
@@ -156,7 +156,7 @@ class ProblemCollector:
         return new_errors
 
     @property
-    def count(self) -> int:
+    def error_count(self) -> int:
         """The number of errors recorded so far."""
         return len(self._problems) + self._omitted_count
 
@@ -164,22 +164,22 @@ class ProblemCollector:
     def has_errors(self) -> bool:
         return bool(self._problems)
 
-    def raise_if_fatal(self) -> None:
+    def raise_if_errors(self) -> None:
         if self._problems:
             raise ConfigProblems(self.problems, self.warnings)
 
 
 def _relative_path_warnings(paths: Mapping[str, Path]) -> Iterator[str]:
     if paths:
-        texts = ", ".join(f"{name} resolves to {path.absolute()}" for name, path in paths.items())
+        listing = ", ".join(f"{name} resolves to {path.absolute()}" for name, path in paths.items())
         yield (
-            f"relative paths depend on the working directory ({texts}); use absolute paths if "
+            f"relative paths depend on the working directory ({listing}); use absolute paths if "
             "dnslb runs as a service or cron job"
         )
 
 
 def _line_number(problem: Problem) -> int:
-    match = _LINE.search(problem.place)
+    match = _LINE_NUMBER_RE.search(problem.place)
     return int(match[1]) if match else 0
 
 
@@ -205,7 +205,7 @@ def describe_value(value: object) -> str:
             return f"found {value!r}"
         case dict():
             return "found a table"
-        case list() if value and len(value) <= 4 and all(_is_short(item) for item in value):
+        case list() if value and len(value) <= 4 and all(_is_small_int(item) for item in value):
             return f"found {value!r}"
         case list():
             return "found a list"
@@ -213,7 +213,7 @@ def describe_value(value: object) -> str:
             return "found a date or time"
 
 
-def _is_short(value: object) -> bool:
+def _is_small_int(value: object) -> bool:
     return type(value) is int and value.bit_length() <= 32
 
 
@@ -225,7 +225,7 @@ def format_key_path(path: Iterable[str | int]) -> str:
             text += f"[{part}]"
         else:
             key_text = (
-                part if _BARE_KEY.fullmatch(part) else json.dumps(part[:_VALUE_SHOWN_LENGTH_MAX])
+                part if _BARE_KEY_RE.fullmatch(part) else json.dumps(part[:_VALUE_SHOWN_LENGTH_MAX])
             )
             text += f".{key_text}" if text else key_text
     return text
@@ -236,8 +236,8 @@ def closest_match(word: str, candidates: Iterable[str]) -> str | None:
     import difflib  # noqa: PLC0415 - lazy: only errors need it
 
     word = word[:_VALUE_SHOWN_LENGTH_MAX]
-    close = difflib.get_close_matches(word, list(candidates), n=1, cutoff=0.6)
-    return close[0] if close and not are_opposites(word, close[0]) else None
+    matches = difflib.get_close_matches(word, list(candidates), n=1, cutoff=0.6)
+    return matches[0] if matches and not are_opposites(word, matches[0]) else None
 
 
 def typo_hint(word: str, candidates: Iterable[str]) -> str:

@@ -31,14 +31,14 @@ from dnslb.config.syntax.value_parsing import (
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.endpoint_input_parsing import normalize_url, parse_address
 from dnslb.model.checks.monitor import Monitor
-from dnslb.model.fingerprint import record
+from dnslb.model.fingerprint import fingerprint_fields
 from dnslb.model.names import to_name
 
 T = TypeVar("T")
 LIST_LENGTH_MAX = 1000
 TEXT_LENGTH_MAX = 4096
 NAME_LENGTH_MAX = 255
-_BOOLEANS = {  # the spellings that Go's strconv.ParseBool accepts
+_BOOL_BY_SPELLING = {  # the spellings that Go's strconv.ParseBool accepts
     **dict.fromkeys(("1", "t", "T", "true", "TRUE", "True"), True),
     **dict.fromkeys(("0", "f", "F", "false", "FALSE", "False"), False),
 }
@@ -62,7 +62,7 @@ class Address(NamedTuple):
         """Return the text that `Config.destination_digest` hashes; see
         `dnslb.model.fingerprint`.
         """
-        return record("Address", {"host": self.host, "port": self.port})
+        return fingerprint_fields("Address", {"host": self.host, "port": self.port})
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,17 +115,17 @@ def repeated(kind: ValueKind[T]) -> ValueKind[tuple[T, ...]]:
 
 
 def _parse_boolean(text: str) -> bool:
-    if (value := _BOOLEANS.get(text)) is None:
+    if (value := _BOOL_BY_SPELLING.get(text)) is None:
         raise ValueError
     return value
 
 
-def _on_off(text: str) -> bool:
+def _parse_on_off(text: str) -> bool:
     return _parse_boolean({"on": "true", "off": "false"}.get(text, text))
 
 
 SWITCH: ValueKind[bool] = ValueKind("", "true or false", _parse_boolean, (bool,), is_switch=True)
-ON_OFF: ValueKind[bool] = ValueKind("on|off", "on or off", _on_off, (bool, str))
+ON_OFF: ValueKind[bool] = ValueKind("on|off", "on or off", _parse_on_off, (bool, str))
 SECRET: ValueKind[Any] = ValueKind(
     "SECRET", "a string, env:NAME or file:PATH", lambda text: text, is_secret=True
 )
@@ -140,28 +140,28 @@ def choice(*choices: str) -> ValueKind[str]:
     return ValueKind("|".join(choices), join_words(choices, "or"), parse, choices=choices)
 
 
-def integer(low: int, high: int, unit: str = "") -> ValueKind[int]:
+def integer(minimum: int, maximum: int, unit: str = "") -> ValueKind[int]:
     def parse(text: str) -> int:
-        if not re.fullmatch(r"-?[0-9]{1,18}", text) or not low <= int(text) <= high:
+        if not re.fullmatch(r"-?[0-9]{1,18}", text) or not minimum <= int(text) <= maximum:
             raise ValueError
         return int(text)
 
     description = f"a whole number of {unit}" if unit else "a whole number"
-    return ValueKind("N", f"{description} from {low} to {high}", parse, (int,))
+    return ValueKind("N", f"{description} from {minimum} to {maximum}", parse, (int,))
 
 
-def duration(low_s: float, high_s: float) -> ValueKind[float]:
-    bounds = f"from {format_duration(low_s)} to {format_duration(high_s)}"
+def duration(min_s: float, max_s: float) -> ValueKind[float]:
+    bounds = f"from {format_duration(min_s)} to {format_duration(max_s)}"
 
     def parse(text: str) -> float:
-        if not low_s <= (seconds := parse_duration(text)) <= high_s:
+        if not min_s <= (seconds := parse_duration(text)) <= max_s:
             raise InvalidValue(f"expected a duration {bounds}")
         return seconds
 
     return ValueKind("D", f"{EXPECTED_DURATION}, {bounds}", parse, (int, float, str))
 
 
-def whole_seconds(low: int, high: int) -> ValueKind[int]:
+def whole_seconds(min_s: int, max_s: int) -> ValueKind[int]:
     """Return the kind of a duration without fractions of a second, such as a TTL."""
 
     def parse(text: str) -> int:
@@ -169,20 +169,20 @@ def whole_seconds(low: int, high: int) -> ValueKind[int]:
             seconds = round(parse_duration(text), 6)  # Round, because "1.1h" is inexact as a float.
         except InvalidValue as error:
             raise ValueError from error
-        if not low <= seconds <= high or seconds % 1:
+        if not min_s <= seconds <= max_s or seconds % 1:
             raise ValueError
         return int(seconds)
 
-    expected = f'whole seconds from {low} to {high}, such as 60, "30s" or "5m"'
-    return ValueKind("D", expected, parse, (int, str))
+    description = f'whole seconds from {min_s} to {max_s}, such as 60, "30s" or "5m"'
+    return ValueKind("D", description, parse, (int, str))
 
 
 PERCENTAGE: ValueKind[float] = ValueKind("N%", EXPECTED_PERCENTAGE, parse_percentage)
 
 
-def count_or_percentage(low: int, high: int) -> ValueKind[int | float]:
+def count_or_percentage(minimum: int, maximum: int) -> ValueKind[int | float]:
     """Return the type of a count (parsed as int) or a percentage (float, even for 0% and 100%)."""
-    count_kind = integer(low, high)
+    count_kind = integer(minimum, maximum)
 
     def parse(text: str) -> int | float:
         return parse_percentage(text) if text.endswith("%") else count_kind.read(text)
@@ -190,7 +190,7 @@ def count_or_percentage(low: int, high: int) -> ValueKind[int | float]:
     return ValueKind("N|N%", f"{count_kind.expected}, or {EXPECTED_PERCENTAGE}", parse, (int, str))
 
 
-def text_matching(pattern: str, expected: str, hint: str, forbidden: str = "") -> ValueKind[str]:
+def text_matching(pattern: str, expected: str, metavar: str, forbidden: str = "") -> ValueKind[str]:
     """Return the type of a string that fully matches ``pattern`` and is not ``forbidden``."""
     regex = re.compile(pattern)
 
@@ -199,7 +199,7 @@ def text_matching(pattern: str, expected: str, hint: str, forbidden: str = "") -
             raise ValueError
         return text
 
-    return ValueKind(hint, expected, parse)
+    return ValueKind(metavar, expected, parse)
 
 
 def _require_printable(text: str) -> str:
@@ -208,7 +208,7 @@ def _require_printable(text: str) -> str:
     return text
 
 
-def _command(text: str) -> str:
+def _validate_command(text: str) -> str:
     if not shlex.split(_require_printable(text)):
         raise ValueError
     return text
@@ -226,7 +226,7 @@ def _path(text: str) -> Path:
 
 
 TEXT: ValueKind[str] = ValueKind("TEXT", "printable text", _require_printable)
-COMMAND: ValueKind[str] = ValueKind("TEXT", "a command and its arguments", _command)
+COMMAND: ValueKind[str] = ValueKind("TEXT", "a command and its arguments", _validate_command)
 PATH: ValueKind[Path] = ValueKind("PATH", "a path", _path)
 
 
@@ -286,10 +286,10 @@ def host_port(default_port: int | None = None) -> ValueKind[Address]:
     def read(text: str) -> Address:
         text = text.strip()
         host, colon, port = text.rpartition(":")
-        unbracketed_v6 = ":" in host and not (host.startswith("[") and host.endswith("]"))
-        if default_port is not None and (not colon or unbracketed_v6 or text.endswith("]")):
+        is_unbracketed_v6 = ":" in host and not (host.startswith("[") and host.endswith("]"))
+        if default_port is not None and (not colon or is_unbracketed_v6 or text.endswith("]")):
             return Address(_host(text), default_port)
-        if unbracketed_v6 or not re.fullmatch("[0-9]{1,5}", port) or int(port) > 65535:
+        if is_unbracketed_v6 or not re.fullmatch("[0-9]{1,5}", port) or int(port) > 65535:
             raise ValueError
         return Address(_host(host), int(port))
 
@@ -299,11 +299,11 @@ def host_port(default_port: int | None = None) -> ValueKind[Address]:
 
 
 def _parse_address_move(text: str) -> tuple[Address, Address]:
-    old_address, equals, new_address = text.partition("=")
-    if not equals:
+    old_address, separator, new_address = text.partition("=")
+    if not separator:
         raise ValueError
-    parse = host_port().read
-    return parse(old_address.strip()), parse(new_address.strip())
+    parse_host_port = host_port().read
+    return parse_host_port(old_address.strip()), parse_host_port(new_address.strip())
 
 
 ADDRESS_MOVE: ValueKind[tuple[Address, Address]] = ValueKind(
@@ -318,14 +318,14 @@ def _url(text: str) -> str:
             "flags"
         )
     text = text.strip()
-    protocol, colon, remainder = text.partition(":")
-    text = f"{protocol.lower()}{colon}{remainder}"
+    scheme, colon, remainder = text.partition(":")
+    text = f"{scheme.lower()}{colon}{remainder}"
     if len(text) > TEXT_LENGTH_MAX or not re.fullmatch(r"https?://[\x21-\x7e]+", text):
         raise ValueError
-    parts = urlsplit(text)
-    if not parts.hostname or parts.query or parts.fragment or parts.port == 0:
+    url_parts = urlsplit(text)
+    if not url_parts.hostname or url_parts.query or url_parts.fragment or url_parts.port == 0:
         raise ValueError
-    _host(parts.hostname)
+    _host(url_parts.hostname)
     return text.rstrip("/")
 
 
@@ -353,15 +353,15 @@ NAME = text_matching(
 )
 
 
-def _member(text: str) -> tuple[str, Address]:
-    name, equals, address = text.partition("=")
-    if not equals:
+def _parse_member(text: str) -> tuple[str, Address]:
+    name, separator, address = text.partition("=")
+    if not separator:
         raise ValueError
     return NAME.read(name.strip()), host_port().read(address)
 
 
 MEMBER: ValueKind[tuple[str, Address]] = ValueKind(
-    "ID=HOST:PORT", "ID=HOST:PORT of a member", _member
+    "ID=HOST:PORT", "ID=HOST:PORT of a member", _parse_member
 )
 # "monitors" is reserved: healthd stores the monitor list under that key, next to the agents' keys.
 AGENT_NAME = text_matching(
@@ -371,8 +371,8 @@ AGENT_NAME = text_matching(
     forbidden="monitors",
 )
 _LABEL = r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?"
-LABEL = text_matching(_LABEL, "a Kubernetes name without dots", "NAME")
-SUBDOMAIN = text_matching(rf"(?=.{{1,253}}$){_LABEL}(\.{_LABEL})*", "a Kubernetes name", "NAME")
+K8S_LABEL = text_matching(_LABEL, "a Kubernetes name without dots", "NAME")
+K8S_NAME = text_matching(rf"(?=.{{1,253}}$){_LABEL}(\.{_LABEL})*", "a Kubernetes name", "NAME")
 CLASS_NAME = text_matching(r"[A-Za-z_]\w*(\.[A-Za-z_]\w*)+", "a dotted class name", "CLASS")
 LB_ITEM: ValueKind[str] = ValueKind("NAME=URL,...", "name=url,url,...", lambda text: text)
 
@@ -383,8 +383,8 @@ def _table_of(placeholder: str, expected: str, parse: Callable[[str], Any]) -> V
 
 
 def _zone_file(text: str) -> tuple[str, Path]:
-    zone, equals, path = text.partition("=")
-    if not equals or not path.strip():
+    zone, separator, path = text.partition("=")
+    if not separator or not path.strip():
         raise ValueError
     return to_name(zone.strip()), _path(path.strip())
 
@@ -531,14 +531,14 @@ class ValueReader:
 
     _kind: ValueKind[Any]
     _origin: Origin
-    _findings: ProblemCollector
+    _problems: ProblemCollector
     _environ: Mapping[str, str] = field(repr=False)
     has_failed: bool = False
 
     def read(self, raw_values: tuple[object, ...]) -> object:
         if self._kind.split is None:
             return self._read_item(raw_values[-1])
-        items = [item for text in raw_values for item in self._items(text)]
+        items = [item for text in raw_values for item in self._split_items(text)]
         if len(items) > LIST_LENGTH_MAX:
             self._fail((), f"has more than {LIST_LENGTH_MAX} entries")
             return ()
@@ -547,7 +547,7 @@ class ValueReader:
             self._read_item(item, (i,) if has_indexes else ()) for i, item in enumerate(items)
         )
 
-    def _items(self, raw_value: object) -> list[object]:
+    def _split_items(self, raw_value: object) -> list[object]:
         if isinstance(raw_value, list):
             return raw_value
         if isinstance(raw_value, dict) and self._kind.is_table:
@@ -557,7 +557,7 @@ class ValueReader:
         self._fail((), f"expected a list, {describe_value(raw_value)}")
         return []
 
-    def _read_item(self, raw: object, below: tuple[int, ...] = ()) -> object:
+    def _read_item(self, raw: object, path: tuple[int, ...] = ()) -> object:
         detail = (
             "found an invalid value (not shown, because it is a secret)"
             if self._kind.is_secret and raw
@@ -565,7 +565,7 @@ class ValueReader:
         )
         text = self._text(raw)
         if not text:
-            self._fail(below, f"expected {self._kind.expected}, {detail}{self._quoting_hint(raw)}")
+            self._fail(path, f"expected {self._kind.expected}, {detail}{self._quoting_hint(raw)}")
             return None
         try:
             if self._kind.is_secret:
@@ -574,43 +574,43 @@ class ValueReader:
                 return secret
             return self._kind.read(text)
         except SensitiveValueError as error:
-            self._fail(below, str(error))
+            self._fail(path, str(error))
         except InvalidValue as error:
             is_quoted = repr(text) in str(error)
             self._fail(
-                below, str(error) if self._kind.is_secret or is_quoted else f"{error}, {detail}"
+                path, str(error) if self._kind.is_secret or is_quoted else f"{error}, {detail}"
             )
         except ValueError:
-            self._fail(below, f"expected {self._kind.expected}, {detail}")
+            self._fail(path, f"expected {self._kind.expected}, {detail}")
         return None
 
     def _warn_if_world_readable(self, text: str) -> None:
         """Warn if the file that holds the secret is world-readable."""
         if text.startswith("file:"):
             if is_world_readable(path := Path(text.removeprefix("file:"))):
-                self._findings.warn(self._origin.where(), world_readable_warning(path))
+                self._problems.warn(self._origin.where(), world_readable_warning(path))
         elif (
             isinstance(self._origin, FromFile)
             and not text.startswith("env:")
             and is_world_readable(Path(self._origin.document.name))
         ):
-            self._findings.warn_once(
+            self._problems.warn_once(
                 self._origin.where(),
                 "this value may be a secret, but the configuration file is world-readable; "
                 "restrict the file with chmod o-r",
             )
 
-    def _text(self, raw: object) -> str | None:
+    def _text(self, value: object) -> str | None:
         """Convert a raw value to text, or return None if it has the wrong TOML type."""
-        if isinstance(self._origin, FromFile) and type(raw) not in self._kind.toml_types:
+        if isinstance(self._origin, FromFile) and type(value) not in self._kind.toml_types:
             return None
-        if isinstance(raw, bool):
-            return "true" if raw else "false"
-        if isinstance(raw, int):
-            return str(raw) if raw.bit_length() < 64 else None
-        if isinstance(raw, str):
-            return raw if self._kind.is_secret or self._kind.keeps_whitespace else raw.strip()
-        return repr(raw)
+        if isinstance(value, bool):
+            return "true" if value else "false"
+        if isinstance(value, int):
+            return str(value) if value.bit_length() < 64 else None
+        if isinstance(value, str):
+            return value if self._kind.is_secret or self._kind.keeps_whitespace else value.strip()
+        return repr(value)
 
     def _quoting_hint(self, raw: object) -> str:
         """Return a hint if the TOML value would be valid with quotes added or removed; otherwise
@@ -625,6 +625,6 @@ class ValueReader:
         preposition = "without" if isinstance(raw, str) else "in"
         return f"; write it {preposition} quotation marks"
 
-    def _fail(self, subpath: tuple[int, ...], sentence: str) -> None:
+    def _fail(self, subpath: tuple[int, ...], message: str) -> None:
         self.has_failed = True
-        self._findings.error(self._origin.where(*subpath), sentence)
+        self._problems.error(self._origin.where(*subpath), message)

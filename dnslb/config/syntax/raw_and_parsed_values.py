@@ -18,7 +18,7 @@ T = TypeVar("T")
 class RawValue:
     """The unparsed value of a setting (strings, or one TOML value) and where it came from."""
 
-    raw: tuple[object, ...]
+    items: tuple[object, ...]
     origin: Origin
 
 
@@ -99,7 +99,7 @@ def read_value(
     """
     values.origins[flag.name] = raw_value.origin
     reader = ValueReader(flag.kind, raw_value.origin, findings, environ)
-    value = reader.read(raw_value.raw)
+    value = reader.read(raw_value.items)
     if reader.has_failed:
         values.invalid.add(flag.name)
     else:

@@ -18,5 +18,5 @@ def read_text_file(path: str, name: str, bytes_max: int) -> str | Problem:
     try:
         return decode_text(content)
     except UnicodeDecodeError as error:
-        line = content.count(b"\n", 0, error.start) + 1
-        return Problem(f"{name}:{line}", "invalid UTF-8; save the file as UTF-8")
+        line_number = content.count(b"\n", 0, error.start) + 1
+        return Problem(f"{name}:{line_number}", "invalid UTF-8; save the file as UTF-8")

@@ -17,9 +17,9 @@ from dnslb.config.syntax.errors import (
 from dnslb.config.syntax.text_file import read_text_file
 
 FILE_BYTES_MAX = 4 * 1024 * 1024
-_ERROR_POSITION = re.compile(r" \(at (?:line (\d+), column (\d+)|end of document)\)")
-_WORD_START = re.compile(r"[^\s=,\[{]*+\Z")
-_WORD = re.compile(r"[^\s,\]}]*+")
+_ERROR_POSITION_RE = re.compile(r" \(at (?:line (\d+), column (\d+)|end of document)\)")
+_WORD_START_RE = re.compile(r"[^\s=,\[{]*+\Z")
+_WORD_RE = re.compile(r"[^\s,\]}]*+")
 _BOOLEAN_WORDS = ("true", "false", "yes", "no", "on", "off")
 
 
@@ -44,42 +44,42 @@ def parse_document(name: str, text: str) -> Document | Problem:
     except ValueError as error:
         # Besides TOMLDecodeError, tomllib raises plain ValueError from int() and for surrogates.
         message = str(error) if isinstance(error, tomllib.TOMLDecodeError) else "Invalid value"
-        position = _ERROR_POSITION.search(message)
-        sentence = _ERROR_POSITION.sub("", message)
-        sentence = sentence[:1].lower() + sentence[1:]
+        position = _ERROR_POSITION_RE.search(message)
+        reason = _ERROR_POSITION_RE.sub("", message)
+        reason = reason[:1].lower() + reason[1:]
         if position is None:
-            return Problem(name, f"invalid TOML: {sentence}")
-        line = int(position[1]) if position[1] else text.count("\n") + 1
-        column = f" at column {position[2]}" if position[2] else " at the end of the file"
-        line_text = text.split("\n")[line - 1]
+            return Problem(name, f"invalid TOML: {reason}")
+        line_number = int(position[1]) if position[1] else text.count("\n") + 1
+        column_text = f" at column {position[2]}" if position[2] else " at the end of the file"
+        line_text = text.split("\n")[line_number - 1]
         hint = lookalike_hint(line_text.partition("#")[0]) or _syntax_hint(
-            line_text, int(position[2] or 0) - 1, sentence
+            line_text, int(position[2] or 0) - 1, reason
         )
-        if sentence.startswith(("cannot overwrite", "cannot declare")):
-            sentence, column = "the key or table on this line is already defined", ""
-        return Problem(f"{name}:{line}", f"invalid TOML: {sentence}{column}{hint}")
+        if reason.startswith(("cannot overwrite", "cannot declare")):
+            reason, column_text = "the key or table on this line is already defined", ""
+        return Problem(f"{name}:{line_number}", f"invalid TOML: {reason}{column_text}{hint}")
 
 
-def _syntax_hint(line: str, col: int, sentence: str) -> str:
+def _syntax_hint(line: str, col: int, reason: str) -> str:
     """Return a hint for a common syntax error, such as INI or YAML syntax in TOML, or "".
 
     The hint never quotes the line, which may contain a secret.
     """
     if line.lstrip().startswith((";", "//")):
         return "; a comment begins with #"
-    if line.lstrip().startswith("[provider.") and sentence.startswith("cannot overwrite"):
+    if line.lstrip().startswith("[provider.") and reason.startswith("cannot overwrite"):
         return (
             "; replace the earlier 'provider = ...' with a [provider.NAME] table that has type = "
             "..."
         )
-    if col < 0 or not sentence.startswith(("invalid value", "expected newline", "unclosed array")):
+    if col < 0 or not reason.startswith(("invalid value", "expected newline", "unclosed array")):
         return ""
-    start = _WORD_START.search(line[:col])
-    word_match = _WORD.match(line, start.start() if start else col)
+    start_match = _WORD_START_RE.search(line[:col])
+    word_match = _WORD_RE.match(line, start_match.start() if start_match else col)
     token = word_match[0] if word_match else ""
     if token.endswith(";"):
         return "; remove the semicolon"
-    if sentence.startswith("unclosed array") and token.startswith(('"', "'")):
+    if reason.startswith("unclosed array") and token.startswith(('"', "'")):
         position_hint = "before that column" if line[:col].strip() else "on the previous line"
         return f"; is a comma or a ] missing {position_hint}?"
     if token.lower() in _BOOLEAN_WORDS:
@@ -98,7 +98,7 @@ class Document:
     values: dict[str, object]
 
     @cached_property
-    def _lines(self) -> dict[KeyPath, int]:
+    def _line_by_key(self) -> dict[KeyPath, int]:
         return locate_keys(self.text)
 
     def where(self, path: KeyPath) -> str:
@@ -107,8 +107,8 @@ class Document:
         Line numbers are computed on first use.
         """
         for length in range(len(path), 0, -1):
-            if line := self._lines.get(path[:length]):
-                return f"{self.name}:{line}: {format_key_path(path)}"
+            if line_number := self._line_by_key.get(path[:length]):
+                return f"{self.name}:{line_number}: {format_key_path(path)}"
         return f"{self.name}: {format_key_path(path)}"
 
 
@@ -128,7 +128,7 @@ class FromFile:
 
 # The pattern never backtracks: it uses possessive quantifiers (*+) and atomic groups (?>...).
 # Possessive groups are avoided because they are broken in Python 3.11.2 (Debian 12).
-_TOKEN = re.compile(
+_TOKEN_RE = re.compile(
     r"""
       (?P<blank>[ \t\r]++|\#[^\n]*+)
     | (?P<newline>\n)
@@ -143,7 +143,7 @@ _TOKEN = re.compile(
     """,
     re.VERBOSE | re.DOTALL,
 )
-_ESCAPE = re.compile(r"\\(?:u([0-9A-Fa-f]{4})|U([0-9A-Fa-f]{8})|(.))", re.DOTALL)
+_ESCAPE_RE = re.compile(r"\\(?:u([0-9A-Fa-f]{4})|U([0-9A-Fa-f]{8})|(.))", re.DOTALL)
 _ESCAPED_CHARS = {"b": "\b", "t": "\t", "n": "\n", "f": "\f", "r": "\r"}
 
 
@@ -163,86 +163,86 @@ class _KeyLocator:
     """
 
     def __init__(self, text: str) -> None:
-        self._tokens = _tokens(text)
-        self._lines: dict[KeyPath, int] = {}
-        self._kind, self._token, self._line = next(self._tokens)
+        self._tokens = _tokenize(text)
+        self._line_by_key: dict[KeyPath, int] = {}
+        self._token_kind, self._token, self._line_number = next(self._tokens)
 
     def locate(self) -> dict[KeyPath, int]:
-        table: KeyPath = ()
+        table_path: KeyPath = ()
         array_indexes: dict[KeyPath, int] = {}
         while self._token:
-            if self._kind == "newline":
+            if self._token_kind == "newline":
                 self._advance()
             elif self._is_punctuation("["):
-                table = self._header(array_indexes)
+                table_path = self._scan_header(array_indexes)
             else:
-                self._scan_key_value(table)
-        return self._lines
+                self._scan_key_value(table_path)
+        return self._line_by_key
 
     def _advance(self) -> None:
-        self._kind, self._token, self._line = next(self._tokens)
+        self._token_kind, self._token, self._line_number = next(self._tokens)
 
     def _is_punctuation(self, marks: str) -> bool:
         """Return whether the next token is one of the punctuation characters in ``marks``.
 
         The end of the input also counts, so that a loop that waits for one of them always stops.
         """
-        return not self._token or (self._kind == "mark" and self._token in marks)
+        return not self._token or (self._token_kind == "mark" and self._token in marks)
 
-    def _header(self, array_indexes: dict[KeyPath, int]) -> KeyPath:
+    def _scan_header(self, array_indexes: dict[KeyPath, int]) -> KeyPath:
         """Consume a ``[table]`` or ``[[table]]`` header and return its key path.
 
         ``array_indexes`` tracks the last index of each array of tables.
         """
-        line, brackets = self._line, 0
+        line_number, bracket_count = self._line_number, 0
         while self._token and self._is_punctuation("["):
-            brackets += 1
+            bracket_count += 1
             self._advance()
         path: KeyPath = ()
-        for part in self._key("]"):
+        for part in self._scan_key("]"):
             if path in array_indexes:
                 path = (*path, array_indexes[path])
             path = (*path, part)
-        self._record_line(path, line)
-        if brackets == 2:
+        self._record_line(path, line_number)
+        if bracket_count == 2:
             array_indexes[path] = array_indexes.get(path, -1) + 1
             path = (*path, array_indexes[path])
-            self._record_line(path, line)
+            self._record_line(path, line_number)
         while self._token and self._is_punctuation("]"):
             self._advance()
         return path
 
-    def _key(self, terminator: str) -> list[str]:
-        parts = []
+    def _scan_key(self, terminator: str) -> list[str]:
+        key_parts = []
         while not self._is_punctuation(terminator):
             if not self._is_punctuation("."):
-                parts.append(_key_part(self._kind, self._token))
+                key_parts.append(_unquote_key(self._token_kind, self._token))
             self._advance()
-        return parts if self._token else []
+        return key_parts if self._token else []
 
-    def _scan_key_value(self, table: KeyPath) -> None:
-        line = self._line
-        path = (*table, *self._key("="))
-        self._record_line(path, line)
+    def _scan_key_value(self, table_path: KeyPath) -> None:
+        line_number = self._line_number
+        path = (*table_path, *self._scan_key("="))
+        self._record_line(path, line_number)
         self._advance()
-        self._value(path)
+        self._scan_value(path)
 
-    def _value(self, path: KeyPath) -> None:
+    def _scan_value(self, path: KeyPath) -> None:
         if self._is_punctuation("["):
             self._advance()
             index = 0
             while not self._is_punctuation("]"):
-                if self._kind == "newline" or self._is_punctuation(","):
+                if self._token_kind == "newline" or self._is_punctuation(","):
                     self._advance()
                     continue
-                self._record_line((*path, index), self._line)
-                self._value((*path, index))
+                self._record_line((*path, index), self._line_number)
+                self._scan_value((*path, index))
                 index += 1
             self._advance()
         elif self._is_punctuation("{"):
             self._advance()
             while not self._is_punctuation("}"):
-                if self._kind == "newline" or self._is_punctuation(","):
+                if self._token_kind == "newline" or self._is_punctuation(","):
                     self._advance()
                 else:
                     self._scan_key_value(path)
@@ -250,34 +250,34 @@ class _KeyLocator:
         else:
             # A scalar such as 1.5 or 1979-05-27 07:32:00 spans several tokens.
             self._advance()
-            while self._kind != "newline" and not self._is_punctuation(",]}"):
+            while self._token_kind != "newline" and not self._is_punctuation(",]}"):
                 self._advance()
 
-    def _record_line(self, path: KeyPath, line: int) -> None:
+    def _record_line(self, path: KeyPath, line_number: int) -> None:
         for length in range(len(path), 0, -1):
-            if path[:length] in self._lines:
+            if path[:length] in self._line_by_key:
                 break
-            self._lines[path[:length]] = line
+            self._line_by_key[path[:length]] = line_number
 
 
-def _tokens(text: str) -> Iterator[tuple[str, str, int]]:
+def _tokenize(text: str) -> Iterator[tuple[str, str, int]]:
     """Yield the kind, text and line of each token, and then the end token indefinitely."""
-    line = 1
-    for match in _TOKEN.finditer(text):
+    line_number = 1
+    for match in _TOKEN_RE.finditer(text):
         kind, token = match.lastgroup or "", match[0]
         if kind != "blank":
-            yield kind, token, line
-        line += token.count("\n")
+            yield kind, token, line_number
+        line_number += token.count("\n")
     while True:
-        yield "end", "", line
+        yield "end", "", line_number
 
 
-def _key_part(kind: str, token: str) -> str:
+def _unquote_key(kind: str, token: str) -> str:
     if kind != "string" or token[0] == "'":
         return token.strip("'") if kind == "string" else token
-    return _ESCAPE.sub(_unescape, token[1:-1])
+    return _ESCAPE_RE.sub(_unescape, token[1:-1])
 
 
 def _unescape(match: re.Match[str]) -> str:
-    digits = match[1] or match[2]
-    return chr(int(digits, 16)) if digits else _ESCAPED_CHARS.get(match[3], match[3])
+    hex_digits = match[1] or match[2]
+    return chr(int(hex_digits, 16)) if hex_digits else _ESCAPED_CHARS.get(match[3], match[3])

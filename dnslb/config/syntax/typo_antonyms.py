@@ -31,8 +31,8 @@ _NEGATION_PREFIXES = ("no", "non", "not", "un", "in")
 
 def are_opposites(name_a: str, name_b: str) -> bool:
     """Return whether two similar names differ by an antonym or a negation."""
-    ours, theirs = (set(re.findall("[a-z0-9]+", name.lower())) for name in (name_a, name_b))
-    return _contradicts(ours - theirs, theirs - ours) or _contradicts(theirs - ours, ours - theirs)
+    left, right = (set(re.findall("[a-z0-9]+", name.lower())) for name in (name_a, name_b))
+    return _contradicts(left - right, right - left) or _contradicts(right - left, left - right)
 
 
 def _contradicts(words: set[str], other_words: set[str]) -> bool:

@@ -20,18 +20,18 @@ _UNIT_SECONDS = {"h": 3600.0, "m": 60.0, "s": 1.0, "ms": 0.001}
 _NUMBER_PATTERN = r"[0-9]{1,12}(?:\.[0-9]{1,9})?"
 _BARE_NUMBER = re.compile(_NUMBER_PATTERN)
 _DURATION_PART = re.compile(rf"({_NUMBER_PATTERN})(ms|h|m|s)")
-_DURATION = re.compile(rf"(?:{_NUMBER_PATTERN}(?:ms|h|m|s)){{1,8}}")
+_DURATION_PATTERN = re.compile(rf"(?:{_NUMBER_PATTERN}(?:ms|h|m|s)){{1,8}}")
 _DAYS_PATTERN = re.compile(r"([0-9]{1,6})d")
-_PERCENTAGE = re.compile(rf"({_NUMBER_PATTERN})%")
+_PERCENTAGE_PATTERN = re.compile(rf"({_NUMBER_PATTERN})%")
 
 
 def parse_duration(text: str) -> float:
     """Parse a Go-style duration such as ``1h30m``, or a bare number of seconds, into seconds."""
     if _BARE_NUMBER.fullmatch(text):
         return float(text)
-    if days := _DAYS_PATTERN.fullmatch(text):
-        raise InvalidValue(f"days are not supported here; write {text!r} as {int(days[1]) * 24}h")
-    if not _DURATION.fullmatch(text):
+    if match := _DAYS_PATTERN.fullmatch(text):
+        raise InvalidValue(f"days are not supported here; write {text!r} as {int(match[1]) * 24}h")
+    if not _DURATION_PATTERN.fullmatch(text):
         raise InvalidValue(f"expected {EXPECTED_DURATION}")
     return sum(float(number) * _UNIT_SECONDS[unit] for number, unit in _DURATION_PART.findall(text))
 
@@ -53,11 +53,11 @@ def parse_percentage(text: str) -> float:
 
     A bare number is rejected, because 1 could mean 1% or 100%.
     """
-    match = _PERCENTAGE.fullmatch(text)
-    share = float(match[1]) / 100 if match else -1.0
-    if not 0 <= share <= 1:
+    match = _PERCENTAGE_PATTERN.fullmatch(text)
+    fraction = float(match[1]) / 100 if match else -1.0
+    if not 0 <= fraction <= 1:
         raise InvalidValue(f"expected {EXPECTED_PERCENTAGE}")
-    return share
+    return fraction
 
 
 SECRET_BYTES_MAX = 65_536
@@ -156,7 +156,7 @@ def _read_env_secret(name: str, environ: Mapping[str, str]) -> str:
     return value
 
 
-def read_named_file(path: str | Path, bytes_max: int, description: str) -> bytes:
+def read_configured_file(path: str | Path, bytes_max: int, description: str) -> bytes:
     """Read a file that a setting names; raise `InvalidValue` about ``description`` on failure."""
     try:
         return read_file(path, bytes_max)
@@ -166,7 +166,7 @@ def read_named_file(path: str | Path, bytes_max: int, description: str) -> bytes
 
 
 def _read_file_secret(path: str) -> str:
-    content = read_named_file(path, SECRET_BYTES_MAX, f"the secret file {path!r}")
+    content = read_configured_file(path, SECRET_BYTES_MAX, f"the secret file {path!r}")
     if len(content) > SECRET_BYTES_MAX:
         raise InvalidValue(f"secret file {path!r} is larger than {SECRET_BYTES_MAX} bytes")
     try:

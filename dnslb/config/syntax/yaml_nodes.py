@@ -17,7 +17,7 @@ from dnslb.config.syntax.errors import Problem, lookalike_hint
 from dnslb.config.syntax.text_file import read_text_file
 
 FILE_BYTES_MAX = 1024 * 1024
-DEPTH_MAX = 20
+NESTING_DEPTH_MAX = 20
 NODES_MAX = 100_000
 """The maximum number of YAML nodes, with aliases expanded.
 
@@ -26,7 +26,7 @@ A file with 20,000 endpoints has about 40,000.
 _TAG = "tag:yaml.org,2002:"
 _SCALARS = frozenset(_TAG + name for name in ("str", "int", "float", "bool", "null", "timestamp"))
 _LINE_BREAK = re.compile("\r\n|[\r\n\x85\u2028\u2029]")
-_COMMENT = re.compile(r"(?<!\S)#.*")
+_COMMENT_PATTERN = re.compile(r"(?<!\S)#.*")
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +43,7 @@ class Node:
     """The YAML type of a scalar: str, int, float, bool, null or timestamp."""
     items: tuple[Node, ...] | None = None
     entries: tuple[tuple[Node, Node], ...] | None = None
-    count: int = 1
+    subtree_size: int = 1
     """The number of nodes in this subtree, including this one."""
 
     @property
@@ -68,9 +68,9 @@ class YamlFile:
 
 
 class _YamlError(Exception):
-    def __init__(self, line: int, sentence: str) -> None:
-        super().__init__(sentence)
-        self.line = line
+    def __init__(self, line_number: int, message: str) -> None:
+        super().__init__(message)
+        self.line = line_number
 
 
 def read_yaml(path: str) -> YamlFile | Problem:
@@ -84,7 +84,7 @@ def parse_yaml(name: str, text: str) -> YamlFile | Problem:
     """Parse ``text`` as YAML, or return the error. ``name`` is the file name used in errors."""
     try:
         builder = _NodeBuilder(yaml.SafeLoader(text))
-        root = builder.document()
+        root = builder.read_document()
     except _YamlError as yaml_error:
         return Problem(f"{name}:{yaml_error.line}", str(yaml_error))
     except yaml.MarkedYAMLError as error:
@@ -114,27 +114,27 @@ class _NodeBuilder:
     loader: yaml.SafeLoader
     scalar_spans: dict[int, list[tuple[int, int]]] = field(default_factory=dict)
     """For each line, the column ranges that are inside a scalar."""
-    anchors: dict[str, Node] = field(default_factory=dict)
+    nodes_by_anchor: dict[str, Node] = field(default_factory=dict)
     node_count: int = 0
 
-    def document(self) -> Node:
+    def read_document(self) -> Node:
         self.loader.get_event()
         if self.loader.check_event(yaml.StreamEndEvent):
             raise _YamlError(1, "is empty")
         self.loader.get_event()
-        root = self._node(1)
+        root = self._read_node(1)
         self.loader.get_event()
         if not self.loader.check_event(yaml.StreamEndEvent):
             line = self.loader.get_event().start_mark.line + 1
             raise _YamlError(line, "expected one YAML document, found a second one")
         return root
 
-    def _node(self, depth: int) -> Node:
+    def _read_node(self, depth: int) -> Node:
         event = self.loader.get_event()
         line = event.start_mark.line + 1
-        if depth > DEPTH_MAX:
+        if depth > NESTING_DEPTH_MAX:
             raise _YamlError(
-                line, f"lists or mappings are nested more than {DEPTH_MAX} levels deep"
+                line, f"lists or mappings are nested more than {NESTING_DEPTH_MAX} levels deep"
             )
         match event:
             case yaml.AliasEvent():
@@ -145,25 +145,25 @@ class _NodeBuilder:
                 node = self._read_list(event, depth)
             case _:
                 node = self._read_mapping(event, depth)
-        self.node_count += node.count if isinstance(event, yaml.AliasEvent) else 1
+        self.node_count += node.subtree_size if isinstance(event, yaml.AliasEvent) else 1
         if self.node_count > NODES_MAX:
             raise _YamlError(line, f"contains more than {NODES_MAX} values after expanding aliases")
         if event.anchor is not None and not isinstance(event, yaml.AliasEvent):
-            self.anchors[event.anchor] = node
+            self.nodes_by_anchor[event.anchor] = node
         return node
 
-    def _resolve_alias(self, anchor: str, line: int) -> Node:
-        if (node := self.anchors.get(anchor)) is None:
-            raise _YamlError(line, "an alias refers to an undefined anchor")
-        return replace(node, line=line, end_line=line)
+    def _resolve_alias(self, anchor: str, line_number: int) -> Node:
+        if (node := self.nodes_by_anchor.get(anchor)) is None:
+            raise _YamlError(line_number, "an alias refers to an undefined anchor")
+        return replace(node, line=line_number, end_line=line_number)
 
     def _read_scalar(self, event: yaml.ScalarEvent, line: int) -> Node:
         # PyYAML puts the end of a block scalar at the start of the following line.
         end_line = max(line, event.end_mark.line + (event.end_mark.column > 0))
         for line_number in range(line, end_line + 1):
-            start = event.start_mark.column if line_number == line else 0
-            stop = event.end_mark.column if line_number > event.end_mark.line else FILE_BYTES_MAX
-            self.scalar_spans.setdefault(line_number, []).append((start, stop))
+            start_col = event.start_mark.column if line_number == line else 0
+            end_col = event.end_mark.column if line_number > event.end_mark.line else FILE_BYTES_MAX
+            self.scalar_spans.setdefault(line_number, []).append((start_col, end_col))
         tag = event.tag
         if tag in (None, "!"):
             tag = self.loader.resolve(yaml.ScalarNode, event.value, event.implicit)
@@ -176,23 +176,23 @@ class _NodeBuilder:
         line = self._require_untagged(event, "seq")
         items = []
         while not self.loader.check_event(yaml.SequenceEndEvent):
-            items.append(self._node(depth + 1))
+            items.append(self._read_node(depth + 1))
         return self._close_collection(line, items, Node(line, line, items=tuple(items)))
 
     def _read_mapping(self, event: yaml.MappingStartEvent, depth: int) -> Node:
         line = self._require_untagged(event, "map")
         entries = []
         while not self.loader.check_event(yaml.MappingEndEvent):
-            key = self._node(depth + 1)
+            key = self._read_node(depth + 1)
             if key.text is None:
                 raise _YamlError(key.line, "a key must be a string, not a list or a mapping")
-            entries.append((key, self._node(depth + 1)))
+            entries.append((key, self._read_node(depth + 1)))
         children = [node for entry in entries for node in entry]
         return self._close_collection(line, children, Node(line, line, entries=tuple(entries)))
 
-    def _require_untagged(self, event: yaml.CollectionStartEvent, kind: str) -> int:
+    def _require_untagged(self, event: yaml.CollectionStartEvent, default_tag: str) -> int:
         line: int = event.start_mark.line + 1
-        if event.tag not in (None, "!", _TAG + kind):
+        if event.tag not in (None, "!", _TAG + default_tag):
             raise _YamlError(line, "a tagged value is not supported; remove the tag")
         return line
 
@@ -208,7 +208,7 @@ class _NodeBuilder:
         end_line = (
             max((n.end_line for n in nodes), default=line) if is_block else event.end_mark.line + 1
         )
-        return replace(node, end_line=end_line, count=1 + sum(n.count for n in nodes))
+        return replace(node, end_line=end_line, subtree_size=1 + sum(n.subtree_size for n in nodes))
 
 
 def _comments(lines: tuple[str, ...], spans: dict[int, list[tuple[int, int]]]) -> Iterator[Comment]:
@@ -216,8 +216,8 @@ def _comments(lines: tuple[str, ...], spans: dict[int, list[tuple[int, int]]]) -
     for line_number, line in enumerate(lines, 1):
         if "#" not in line:
             continue
-        masked = line
+        code_text = line
         for start, stop in spans.get(line_number, ()):
-            masked = masked[:start] + "x" * len(masked[start:stop]) + masked[stop:]
-        if match := _COMMENT.search(masked):
+            code_text = code_text[:start] + "x" * len(code_text[start:stop]) + code_text[stop:]
+        if match := _COMMENT_PATTERN.search(code_text):
             yield Comment(line_number, line[match.start() :])

@@ -18,8 +18,8 @@ from dnslb.model.balancers.loadbalancer import (
 from dnslb.model.cname import APEX_ADVICE, to_target
 from dnslb.model.names import plain_name
 
-TARGET = "target"
-_KEYS = [key for support in Cname for key in LB_KEYS.values() if key.cname is support]
+TARGET_KEY = "target"
+_KEYS = [key for support in Cname for key in LB_KEYS.values() if key.cname_rule is support]
 """The load balancer keys, in the order in which their errors are reported."""
 
 
@@ -34,11 +34,11 @@ def find_errors(
     if name in zones and table.get("proxied") is not True:
         yield "record", f"{name} is the apex of its zone, which cannot be a CNAME; {APEX_ADVICE}"
     for flag in _KEYS:
-        if flag.cname is not Cname.APPLIES:
-            allowed_value, reason = flag.cname.value
+        if flag.cname_rule is not Cname.APPLIES:
+            allowed_value, reason = flag.cname_rule.value
             if table.get(flag.key, allowed_value) != allowed_value:
                 yield flag.key, f'cannot be used with record = "CNAME": {reason}'
-    sources = raw if isinstance(raw := table.get("endpoints-from"), list) else [raw]
+    sources = value if isinstance(value := table.get("endpoints-from"), list) else [value]
     if any(str(source).partition("?")[0].rstrip("/") == f"{K8S}nodes" for source in sources):
         advice = 'remove record = "CNAME", or use a Service, Ingress or Gateway'
         yield (
@@ -48,34 +48,34 @@ def find_errors(
 
 
 def read_endpoint(
-    name: str, item: object, parse: Callable[[object], Endpoint | EndpointSource]
+    name: str, raw_endpoint: object, parse_endpoint: Callable[[object], Endpoint | EndpointSource]
 ) -> Endpoint:
     """Parse one endpoint of the CNAME load balancer ``name``, or raise `InvalidValue`.
 
-    ``parse`` parses an endpoint of a load balancer that publishes addresses.
+    ``parse_endpoint`` parses an endpoint of a load balancer that publishes addresses.
     """
     target = None
-    if isinstance(item, str) and "://" not in item:
+    if isinstance(raw_endpoint, str) and "://" not in raw_endpoint:
         raise InvalidValue(
             'with record = "CNAME", an endpoint is a URL with a host name, such as '
-            f'"https://a.cdn.example/"; {describe_value(item)}'
+            f'"https://a.cdn.example/"; {describe_value(raw_endpoint)}'
         )
-    if isinstance(item, dict):
-        if "address" in item:
+    if isinstance(raw_endpoint, dict):
+        if "address" in raw_endpoint:
             raise InvalidValue(
                 'address cannot be used with record = "CNAME"; set target to a host name instead'
             )
-        item = dict(item)
-        if (value := item.pop(TARGET, None)) is not None:
+        raw_endpoint = dict(raw_endpoint)
+        if (value := raw_endpoint.pop(TARGET_KEY, None)) is not None:
             if not isinstance(value, str):
                 raise InvalidValue(f"expected target to be a host name, {describe_value(value)}")
             target = to_target(value)
-            if isinstance(url := item.get("monitor"), str) and url.startswith("exec:///"):
-                item["monitor"] = url.replace("//", f"//{target}", 1)
-    endpoint = parse(item)
+            if isinstance(url := raw_endpoint.get("monitor"), str) and url.startswith("exec:///"):
+                raw_endpoint["monitor"] = url.replace("//", f"//{target}", 1)
+    endpoint = parse_endpoint(raw_endpoint)
     if isinstance(endpoint, EndpointSource):
-        host, (pattern,) = to_target(endpoint.place), endpoint.patterns
-        endpoint = replace(pattern, monitor=replace(pattern.monitor, host=host), address=host)
+        host, (template,) = to_target(endpoint.place), endpoint.patterns
+        endpoint = replace(template, monitor=replace(template.monitor, host=host), address=host)
     elif target is None:
         raise InvalidValue(
             f"a CNAME cannot point to the address {endpoint.address}; put a host name in the URL, "
@@ -89,7 +89,7 @@ def read_endpoint(
     return cname_endpoint(name or "invalid", endpoint, target)
 
 
-def find_loop(lb: LoadBalancer, cname_lbs: Mapping[str, LoadBalancer]) -> str | None:
+def describe_cname_loop(lb: LoadBalancer, cname_lbs: Mapping[str, LoadBalancer]) -> str | None:
     """Describe the CNAME loop that ``lb`` could form with ``cname_lbs``, or return None."""
     suffix = lb.name.removeprefix(plain_name(lb.name))
     paths: list[tuple[str, ...]] = [(lb.name,)]

@@ -29,7 +29,7 @@ EXPECTED_NAME_SOURCE = (
     'or Kubernetes objects, such as "k8s://shop/ingresses?check=https:443/"'
 )
 _URL = re.compile(r"(\w+://)([^/:@\[\]]+)([:/].*)", re.DOTALL)
-_PING_URL = re.compile(r"(ping://)([^/:@\[\]]+)()")
+_PING_URL_PATTERN = re.compile(r"(ping://)([^/:@\[\]]+)()")
 _NUMERIC_LABEL = re.compile(r"[0-9]+|0x[0-9a-f]*|.", re.IGNORECASE)
 
 
@@ -41,8 +41,8 @@ def split_host_name(url: str) -> tuple[str, str]:
     """
     # An @ in the URL means that what looks like the host may be a user name, so do not treat it as
     # a host name. Exec checks are exempt, because their arguments may contain @.
-    is_login = "@" in url and not url.startswith(f"{EXEC}:")
-    match = None if is_login else _URL.fullmatch(url) or _PING_URL.fullmatch(url)
+    has_userinfo = "@" in url and not url.startswith(f"{EXEC}:")
+    match = None if has_userinfo else _URL.fullmatch(url) or _PING_URL_PATTERN.fullmatch(url)
     if match is None or _NUMERIC_LABEL.fullmatch(match[2].removesuffix(".").rpartition(".")[2]):
         return "", url
     return _to_host(match[2]), f"{match[1]}{ANY_ADDRESS}{match[3]}"
@@ -66,12 +66,12 @@ def read_sources(
     the `Endpoint` options. Raises `InvalidValue`.
     """
     texts = raw_value if isinstance(raw_value, list) else [raw_value]
-    expected = EXPECTED_NAME_SOURCE if declares else EXPECTED_SOURCE
+    expected_text = EXPECTED_NAME_SOURCE if declares else EXPECTED_SOURCE
     if not texts:
-        raise InvalidValue(f"expected {expected}, found an empty list")
+        raise InvalidValue(f"expected {expected_text}, found an empty list")
     for text in texts if declares else ():
         if not (isinstance(text, str) and text.startswith((K8S, "/"))):
-            raise InvalidValue(f"expected {expected}, {describe_value(text)}")
+            raise InvalidValue(f"expected {expected_text}, {describe_value(text)}")
     if len(texts) > SOURCES_MAX:
         raise InvalidValue(f"expected at most {SOURCES_MAX} discovery sources, found {len(texts)}")
     sources = tuple(_read_source(text, plain, http, options, declares=declares) for text in texts)
@@ -84,36 +84,36 @@ def _read_source(
     text: object,
     tcp_options: Mapping[str, Any],
     http_options: Mapping[str, Any],
-    options: Mapping[str, Any],
+    endpoint_options: Mapping[str, Any],
     *,
     declares: bool,
 ) -> EndpointSource:
-    def pattern(protocol: str, path: str = "", port: int = 1) -> Endpoint:
+    def template(protocol: str, path: str = "", port: int = 1) -> Endpoint:
         check_options = http_options if protocol in HTTP_PROTOCOLS else tcp_options
         monitor = Monitor.from_url(f"{protocol}://{ANY_ADDRESS}:{port}{path}", **check_options)
-        return Endpoint(monitor, ANY_ADDRESS, **options)
+        return Endpoint(monitor, ANY_ADDRESS, **endpoint_options)
 
     if isinstance(text, str) and text.startswith(K8S):
         if len(text) > SOURCE_LENGTH_MAX:
             raise InvalidValue(f"a k8s:// URL may have at most {SOURCE_LENGTH_MAX} characters")
         source, check = read_url(text, declares=declares)
-        endpoint = pattern(check.protocol, check.path, check.port)
+        endpoint = template(check.protocol, check.path, check.port)
         return EndpointSource(source.place, (replace(endpoint, priority=check.priority),))
     if isinstance(text, str) and len(text) <= SOURCE_LENGTH_MAX and text.isprintable():
         if text.startswith("/"):
-            return EndpointSource(text, (pattern("tcp"), pattern("http")))
+            return EndpointSource(text, (template("tcp"), template("http")))
         if text.startswith(SRV):
             name, slash, path = text.removeprefix(SRV).partition("/")
             if not name:
                 raise InvalidValue("srv:// needs a name, such as srv://_http._tcp.web.example.org")
             name = _to_host(name)
-            return EndpointSource(SRV + name, (pattern(_protocol_of(name, slash), slash + path),))
+            return EndpointSource(SRV + name, (template(_srv_protocol(name, slash), slash + path),))
     raise InvalidValue(f"expected {EXPECTED_SOURCE}, {describe_value(text)}")
 
 
-def _protocol_of(name: str, slash: str) -> str:
+def _srv_protocol(name: str, slash: str) -> str:
     """Return the health check protocol for SRV targets, based on the service name."""
-    service = name.split(".")[:2]
-    if "_https" in service:
+    service_labels = name.split(".")[:2]
+    if "_https" in service_labels:
         return "https"
-    return "http" if "_http" in service or slash else "tcp"
+    return "http" if "_http" in service_labels or slash else "tcp"

@@ -8,13 +8,13 @@ from dnslb.config.tables.table_keys import GUARD_KEYS, read_keys
 from dnslb.model.state.decision_settings import GuardSettings
 
 
-def read_guard(table: object, origin: FromFile, findings: ProblemCollector) -> GuardSettings:
+def read_guard(table: object, origin: FromFile, problems: ProblemCollector) -> GuardSettings:
     """Parse the ``[guard]`` table.
 
     An invalid value is recorded as an error and keeps its default.
     """
     if not isinstance(table, dict):
-        findings.error(origin.where(), f"expected a table [guard], {describe_value(table)}")
+        problems.error(origin.where(), f"expected a table [guard], {describe_value(table)}")
         return GuardSettings()
     message = "unknown [guard] key"
-    return GuardSettings(**read_keys(table, GUARD_KEYS, origin, {}, findings, unknown_text=message))
+    return GuardSettings(**read_keys(table, GUARD_KEYS, origin, {}, problems, unknown_text=message))

@@ -15,7 +15,7 @@ from dnslb.config.syntax.flag_types import SensitiveValueError, ValueKind, list_
 from dnslb.config.syntax.value_parsing import (
     Secret,
     is_world_readable,
-    read_named_file,
+    read_configured_file,
     read_secret,
 )
 from dnslb.errors import InvalidValue
@@ -25,17 +25,17 @@ from dnslb.net.pem_diagnosis import describe_broken_block
 
 CA_BYTES_MAX = 256 * 1024
 _SECRET_HEADERS = frozenset({"authorization", "proxy-authorization", "cookie"})
-_CERTIFICATE = re.compile(rb"-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\s]+-----END CERTIFICATE-----")
+_PEM_CERT_RE = re.compile(rb"-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\s]+-----END CERTIFICATE-----")
 
 
 def _parse_header(text: str) -> tuple[str, str]:
-    name, equals, value = text.partition("=")
-    if not equals:
-        raise SensitiveValueError(f"expected {HEADERS.expected}")
+    name, separator, value = text.partition("=")
+    if not separator:
+        raise SensitiveValueError(f"expected {HEADERS_KIND.expected}")
     return name.strip(), value.strip()
 
 
-HEADERS: ValueKind[Any] = replace(
+HEADERS_KIND: ValueKind[Any] = replace(
     list_of(
         ValueKind(
             "NAME=VALUE",
@@ -48,14 +48,14 @@ HEADERS: ValueKind[Any] = replace(
 
 
 def read_headers(
-    pairs: tuple[tuple[str, str], ...], environ: Mapping[str, str]
+    raw_headers: tuple[tuple[str, str], ...], environ: Mapping[str, str]
 ) -> tuple[tuple[str, SourcedValue], ...]:
     """Return the headers with their ``env:`` and ``file:`` references resolved.
 
     Raises `InvalidValue`, also for a credential header that is written in plain text.
     """
     headers = []
-    for name, text in pairs:
+    for name, text in raw_headers:
         if text.startswith(("env:", "file:")):
             try:
                 headers.append((name, SourcedValue(text, read_secret(text, environ).reveal())))
@@ -72,10 +72,10 @@ def read_headers(
 
 LOGIN_KEYS = ("user", "password", "token")
 """The keys that are combined into the Authorization header."""
-AUTHORIZATION = "Authorization"
+AUTHORIZATION_HEADER = "Authorization"
 
 
-def read_login(
+def authorization_header_value(
     user: str | None, password: Secret | None, token: Secret | None, environ: Mapping[str, str]
 ) -> str | None:
     """Return the Authorization header value for Basic (RFC 7617) or Bearer (RFC 6750) credentials.
@@ -104,7 +104,7 @@ def read_login(
     return f"Basic {b64encode(f'{name}:{password.reveal()}'.encode()).decode()}"
 
 
-def _secret_forms(value: str) -> Iterator[str]:
+def _strings_to_redact(value: str) -> Iterator[str]:
     """Yield the strings to redact for a header: its value, token and any Basic password."""
     yield value
     scheme, _, credentials = value.partition(" ")
@@ -118,7 +118,7 @@ def _secret_forms(value: str) -> Iterator[str]:
 def secrets_in(headers: Iterable[tuple[str, SourcedValue]]) -> set[Secret]:
     """Return the secrets in headers that came from ``env:``, ``file:`` or credentials."""
     values = {value.value for _, value in headers if value.source != value.value}
-    return {Secret(form) for value in values for form in _secret_forms(value) if form}
+    return {Secret(form) for value in values for form in _strings_to_redact(value) if form}
 
 
 def world_readable_files(headers: Iterable[tuple[str, SourcedValue]]) -> Iterator[Path]:
@@ -130,11 +130,13 @@ def world_readable_files(headers: Iterable[tuple[str, SourcedValue]]) -> Iterato
                 yield path
 
 
-def secrets_in_headers(loadbalancers: Iterable[LoadBalancer]) -> set[Secret]:
+def health_check_secrets(loadbalancers: Iterable[LoadBalancer]) -> set[Secret]:
     """Return the secrets in health check headers and passwords, which logs must not show."""
-    options = {e.monitor.http for lb in loadbalancers for e in lb.configured if e.monitor.http}
-    passwords = {e.monitor.password for lb in loadbalancers for e in lb.configured}
-    secrets = secrets_in({header for option in options for header in option.headers})
+    http_options = {
+        e.monitor.http for lb in loadbalancers for e in lb.configured_endpoints if e.monitor.http
+    }
+    passwords = {e.monitor.password for lb in loadbalancers for e in lb.configured_endpoints}
+    secrets = secrets_in({header for option in http_options for header in option.headers})
     return secrets | {Secret(password.value) for password in passwords if password is not None}
 
 
@@ -145,15 +147,15 @@ def read_ca(path: Path) -> tuple[SourcedValue, str | None]:
     """
     import ssl  # noqa: PLC0415 - lazy: few need it
 
-    content = read_named_file(path, CA_BYTES_MAX, repr(str(path)))
+    content = read_configured_file(path, CA_BYTES_MAX, repr(str(path)))
     if len(content) > CA_BYTES_MAX:
         raise InvalidValue(f"{str(path)!r} is larger than {CA_BYTES_MAX} bytes")
-    pem = b"\n".join(_CERTIFICATE.findall(content)).decode("ascii")
+    pem = b"\n".join(_PEM_CERT_RE.findall(content)).decode("ascii")
     if not pem:
         raise InvalidValue(f"{str(path)!r} contains no PEM certificate")
     try:
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=pem)
     except ssl.SSLError as error:
         raise InvalidValue(f"{str(path)!r} contains a corrupt certificate") from error
-    damage = describe_broken_block(content, one_line_is_enough=True)
-    return SourcedValue(str(path), pem), damage and f"{str(path)!r}, {damage}, and is ignored"
+    warning = describe_broken_block(content, allow_inline_begin=True)
+    return SourcedValue(str(path), pem), warning and f"{str(path)!r}, {warning}, and is ignored"

@@ -20,12 +20,12 @@ from dnslb.model.balancers.site_names import to_site
 from dnslb.model.checks.monitor import HTTP_PORTS
 
 K8S = "k8s://"
-K8S_FEATURE = "Endpoint discovery with k8s://"
+K8S_FEATURE_NAME = "Endpoint discovery with k8s://"
 Resource = Literal["nodes", "services", "ingresses", "gateways", "httproutes"]
 _DECLARING_RESOURCES: tuple[Resource, ...] = ("ingresses", "httproutes")
 ALL_NAMESPACES = "*"
 _NAMESPACED_RESOURCES: tuple[Resource, ...] = ("services", "ingresses", "gateways")
-_PARAMETERS = (
+_QUERY_PARAMETERS = (
     "check",
     "check-address",
     "kubeconfig",
@@ -43,14 +43,14 @@ _NAME_SOURCE_FORMS = (
     "expected k8s://NAMESPACE/ingresses or k8s://NAMESPACE/httproutes, with * for all namespaces"
 )
 _CHECK_EXAMPLES = "check=tcp:80, check=http:80/ready or check=https:443/healthz"
-_CHECK = re.compile(r"(tcp|https?)(?::([0-9]{1,5}))?(/.*)?")
-NAMESPACE = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
-_OBJECT_NAME = re.compile(r"[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?")
-_KEY, _VALUE = r"[A-Za-z0-9][-\w./]*", r"[-\w.]*"
-_REQUIREMENT = (
-    rf"(! ?{_KEY}|{_KEY}( ?(==?|!=|<|>) ?{_VALUE}| (in|notin) ?\({_VALUE}(,{_VALUE})*\))?)"
+_CHECK_PATTERN = re.compile(r"(tcp|https?)(?::([0-9]{1,5}))?(/.*)?")
+NAMESPACE_PATTERN = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
+_OBJECT_NAME_PATTERN = re.compile(r"[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?")
+_KEY_RE, _VAL_RE = r"[A-Za-z0-9][-\w./]*", r"[-\w.]*"
+_REQUIREMENT_PATTERN = (
+    rf"(! ?{_KEY_RE}|{_KEY_RE}( ?(==?|!=|<|>) ?{_VAL_RE}| (in|notin) ?\({_VAL_RE}(,{_VAL_RE})*\))?)"
 )
-_SELECTOR = re.compile(rf"{_REQUIREMENT}(,{_REQUIREMENT})*", re.ASCII)
+_SELECTOR_PATTERN = re.compile(rf"{_REQUIREMENT_PATTERN}(,{_REQUIREMENT_PATTERN})*", re.ASCII)
 
 
 class KubernetesSource(NamedTuple):
@@ -66,7 +66,7 @@ class KubernetesSource(NamedTuple):
 
     The default is a node's external address, and every address in another object's status.
     """
-    checks_external: bool = False
+    checks_external_ip: bool = False
     """Whether a node is checked at its external address instead of its internal one."""
     kubeconfig: str = ""
     """The path of the kubeconfig; "" for the cluster in which dnslb runs."""
@@ -87,15 +87,15 @@ class KubernetesSource(NamedTuple):
         It omits ``check`` and ``priority``, so that sources that differ only in them share a watch.
         """
         path = "/".join(filter(None, (self.namespace, self.resource, self.name)))
-        values = {
+        parameters = {
             "selector": self.selector,
             "publish": self.publish,
-            "check-address": "external" if self.checks_external else "",
+            "check-address": "external" if self.checks_external_ip else "",
             "kubeconfig": self.kubeconfig,
             "context": self.context,
             "site": self.site,
         }
-        query = "&".join(f"{key}={quote(value)}" for key, value in values.items() if value)
+        query = "&".join(f"{key}={quote(value)}" for key, value in parameters.items() if value)
         return f"{K8S}{path}?{query}".removesuffix("?")
 
 
@@ -122,17 +122,17 @@ def read_url(url: str, *, declares: bool = False) -> tuple[KubernetesSource, Sou
             f"the source {source.place} has no health check; add a parameter such as "
             f"{_CHECK_EXAMPLES}"
         )
-    priority = parameters.get("priority", "0")
-    if not (re.fullmatch("[0-9]{1,4}", priority) and int(priority) <= PRIORITY_MAX):
+    priority_text = parameters.get("priority", "0")
+    if not (re.fullmatch("[0-9]{1,4}", priority_text) and int(priority_text) <= PRIORITY_MAX):
         raise InvalidValue(
             f"invalid parameter priority: expected a whole number from 0 to {PRIORITY_MAX}"
         )
-    return source, _read_check(check)._replace(priority=int(priority))
+    return source, _read_check(check)._replace(priority=int(priority_text))
 
 
-def parse_url(url: str, forms: str = _URL_FORMS) -> KubernetesSource:
+def parse_url(url: str, syntax_hint: str = _URL_FORMS) -> KubernetesSource:
     """Parse a ``k8s://`` URL, ignoring its health check. Raises `InvalidValue`."""
-    source = _read_path(url.removeprefix(K8S).partition("?")[0], forms)
+    source = _read_path(url.removeprefix(K8S).partition("?")[0], syntax_hint)
     parameters = _read_parameters(url)
     for key in ("check-address",) if source.declares_names else ("selector", "check-address"):
         if key in parameters and source.resource != "nodes":
@@ -140,22 +140,22 @@ def parse_url(url: str, forms: str = _URL_FORMS) -> KubernetesSource:
     for key in ("publish", "check-address"):
         if parameters.get(key, "external") not in ("internal", "external"):
             raise InvalidValue(f"invalid parameter {key}: expected internal or external")
-    publish = parameters.get("publish", "")
+    address_type = parameters.get("publish", "")
     if not parameters.get("kubeconfig", "/").startswith("/"):
         raise InvalidValue(
             "invalid parameter kubeconfig: expected an absolute path, such as /etc/dnslb/ams.yaml"
         )
     return source._replace(
         selector=_read_selector(parameters["selector"]) if "selector" in parameters else "",
-        publish="" if (source.resource, publish) == ("nodes", "external") else publish,
-        checks_external=parameters.get("check-address") == "external",
+        publish="" if (source.resource, address_type) == ("nodes", "external") else address_type,
+        checks_external_ip=parameters.get("check-address") == "external",
         context=parameters.get("context", ""),
         kubeconfig=parameters.get("kubeconfig", ""),
         site=to_site(parameters["site"]) if "site" in parameters else "",
     )
 
 
-def _read_path(path: str, forms: str) -> KubernetesSource:
+def _read_path(path: str, syntax_hint: str) -> KubernetesSource:
     if "@" in path or ":" in path:
         raise InvalidValue(
             "a k8s:// URL cannot contain a server or credentials; to read another cluster, add "
@@ -169,17 +169,17 @@ def _read_path(path: str, forms: str) -> KubernetesSource:
             resource = next((candidate for candidate in resources if candidate == kind), None)
             if resource is None:
                 hint = typo_hint(kind.lower(), resources)
-                raise InvalidValue(f"invalid k8s:// URL: {forms}{hint}")
+                raise InvalidValue(f"invalid k8s:// URL: {syntax_hint}{hint}")
             if object_names or namespace != ALL_NAMESPACES:
-                _require_name("namespace", namespace, NAMESPACE)
+                _validate_name("namespace", namespace, NAMESPACE_PATTERN)
             for name in object_names:
-                _require_name("object name", name, _OBJECT_NAME)
+                _validate_name("object name", name, _OBJECT_NAME_PATTERN)
             return KubernetesSource(resource, namespace, "".join(object_names))
         case _:
-            raise InvalidValue(f"invalid k8s:// URL: {forms}")
+            raise InvalidValue(f"invalid k8s:// URL: {syntax_hint}")
 
 
-def _require_name(description: str, text: str, pattern: re.Pattern[str]) -> None:
+def _validate_name(description: str, text: str, pattern: re.Pattern[str]) -> None:
     if not pattern.fullmatch(text):
         raise InvalidValue(
             f"invalid {description} {text[:80]!r} in a k8s:// URL: expected a Kubernetes name of "
@@ -191,9 +191,9 @@ def _read_parameters(url: str) -> dict[str, str]:
     parameters: dict[str, str] = {}
     for pair in filter(None, url.partition("?")[2].split("&")):
         key, _, text = pair.partition("=")
-        if key not in _PARAMETERS:
-            hint = steering_hint(key) or typo_hint(key.lower(), _PARAMETERS)
-            hint = hint or f"; expected {', '.join(_PARAMETERS)}"
+        if key not in _QUERY_PARAMETERS:
+            hint = steering_hint(key) or typo_hint(key.lower(), _QUERY_PARAMETERS)
+            hint = hint or f"; expected {', '.join(_QUERY_PARAMETERS)}"
             raise InvalidValue(f"unknown parameter {key[:20]!r} in a k8s:// URL{hint}")
         if key in parameters:
             raise InvalidValue(f"the parameter {key} appears twice in a k8s:// URL")
@@ -206,7 +206,7 @@ def _read_parameters(url: str) -> dict[str, str]:
 
 def _read_selector(text: str) -> str:
     selector = re.sub(r" ?, ?|\( | \)", lambda found: found[0].strip(), " ".join(text.split()))
-    if not _SELECTOR.fullmatch(selector):
+    if not _SELECTOR_PATTERN.fullmatch(selector):
         raise InvalidValue(
             f"invalid label selector {text[:80]!r}: expected the syntax of kubectl get nodes -l, "
             "such as selector=edge=yes,pool!=spot"
@@ -215,7 +215,7 @@ def _read_selector(text: str) -> str:
 
 
 def _read_check(text: str) -> SourceCheck:
-    if match := _CHECK.fullmatch(text):
+    if match := _CHECK_PATTERN.fullmatch(text):
         protocol, path = match[1], match[3] or ""
         port = int(match[2] or next((p for name, p in HTTP_PORTS.items() if name == protocol), 0))
         if 0 < port <= 65535 and not (path and protocol == "tcp"):

@@ -14,11 +14,11 @@ from dnslb.config.syntax.value_parsing import read_secret, world_readable_warnin
 from dnslb.config.tables import split_horizon
 from dnslb.config.tables.client_certificate import read_client_certificate
 from dnslb.config.tables.http_options import (
-    AUTHORIZATION,
+    AUTHORIZATION_HEADER,
     LOGIN_KEYS,
+    authorization_header_value,
     read_ca,
     read_headers,
-    read_login,
     world_readable_files,
 )
 from dnslb.config.tables.table_keys import (
@@ -41,7 +41,7 @@ from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy, address_of,
 from dnslb.model.checks.exec_check import EXEC
 from dnslb.model.checks.http_options import ClientCertificate, HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import HTTP_PROTOCOLS, TCP_PROTOCOLS
-from dnslb.model.checks.service_protocols import SMTP_GREETING_S, Service, service_of_url
+from dnslb.model.checks.service_protocols import SMTP_GREETING_TIMEOUT_S, Service, service_of_url
 
 T = TypeVar("T")
 OPTION_CACHE_MAX = 4096
@@ -70,19 +70,19 @@ class MonitorOptions(NamedTuple):
     def for_url(self, url: str, service: Service | None) -> Mapping[str, Any]:
         tcp_options = {**self.common, "proxy_protocol": self.tcp.get("proxy_protocol", "")}
         if service == "smtp" and "timeout_s" not in self.common:
-            tcp_options["greeting_s"] = SMTP_GREETING_S
+            tcp_options["greeting_s"] = SMTP_GREETING_TIMEOUT_S
         if service is not None:
             return {**tcp_options, **(self.redis if service == "redis" else {}), "service": service}
         if url.startswith("tcp:"):
             return self.tcp
         if url.startswith("tls:"):
             http_options = self.http["http"]
-            tls = HttpOptions(
+            tls_options = HttpOptions(
                 ca=http_options.ca,
                 server_name=http_options.server_name,
                 client_certificate=http_options.client_certificate,
             )
-            return {**self.tcp, "http": tls}
+            return {**self.tcp, "http": tls_options}
         if url.startswith("http"):
             return self.http
         return self.command if url.startswith(f"{EXEC}:") else self.common
@@ -115,7 +115,7 @@ def _is_redis_login(table: Mapping[str, object]) -> bool:
 
 
 @dataclass(slots=True, repr=False)
-class Options:
+class LbOptions:
     """The valid keys that a load balancer sets, with their parsed values."""
 
     values: dict[Flag[Any], object] = field(default_factory=dict)
@@ -132,7 +132,7 @@ class Options:
         """Return the values of these groups of keys, as keyword arguments for a model class."""
         return {key.field_name: value for key, value in self.values.items() if key.owner in groups}
 
-    def policy(self, defaults: Mapping[str, object]) -> Policy:
+    def build_policy(self, defaults: Mapping[str, object]) -> Policy:
         """Build the load balancer's policy, or raise `InvalidValue`."""
         settings: dict[str, Any] = {**defaults, **self.fields(PolicyKeys)}
         fallback: tuple[str, ...] = settings.pop("fallback", ())
@@ -149,37 +149,37 @@ class Options:
 class OptionReader:
     """Parses the options of load balancers, and caches the values and files that they share."""
 
-    findings: ProblemCollector
+    problems: ProblemCollector
     environ: Mapping[str, str]
     known_keys: Collection[str]
     """The keys to suggest for a misspelt one."""
     _parse_cache: dict[object, object] = field(default_factory=dict)
-    _certificates: dict[object, ClientCertificate | None] = field(default_factory=dict)
-    _secrets: dict[str, str] = field(default_factory=dict)
+    _certificate_cache: dict[object, ClientCertificate | None] = field(default_factory=dict)
+    _lb_name_by_secret: dict[str, str] = field(default_factory=dict)
 
-    def read(self, name: str, table: Mapping[str, object], origin: Origin) -> Options:
+    def read(self, name: str, table: Mapping[str, object], origin: Origin) -> LbOptions:
         """Parse the options of load balancer ``name``. Invalid ones are recorded and omitted."""
-        options, errors_before = Options(), self.findings.added_count
+        options, errors_before = LbOptions(), self.problems.added_count
         for key, raw_value in table.items():
             if key in LB_KEYS:
                 key_origin = origin.child(key) if isinstance(origin, FromFile) else origin
-                with self.findings.recording_errors(key_origin):
+                with self.problems.recording_errors(key_origin):
                     self._add(options, LB_KEYS[key], raw_value, key_origin)
             elif key not in ("endpoints", FROM):
-                sentence = f"unknown load balancer key{unknown_key_hint(key, self.known_keys)}"
-                self.findings.error(origin.where(key), sentence)
-        if self.findings.added_count == errors_before and not table.keys().isdisjoint(LOGIN_KEYS):
-            with self.findings.recording_errors(origin):
+                message = f"unknown load balancer key{unknown_key_hint(key, self.known_keys)}"
+                self.problems.error(origin.where(key), message)
+        if self.problems.added_count == errors_before and not table.keys().isdisjoint(LOGIN_KEYS):
+            with self.problems.recording_errors(origin):
                 self._assign_login(options, name, table)
         return options
 
-    def monitor_options(self, options: Options) -> MonitorOptions:
+    def monitor_options(self, options: LbOptions) -> MonitorOptions:
         """Return the options for each type of health check, or raise `InvalidValue`."""
-        crt = options.get(ClientCertificateKeys.client_crt)
-        key = options.get(ClientCertificateKeys.client_key)
-        if (crt, key) not in self._certificates:
-            self._certificates[crt, key] = read_client_certificate(crt, key)
-        certificate = self._certificates[crt, key]
+        cert = options.get(ClientCertificateKeys.client_crt)
+        key_path = options.get(ClientCertificateKeys.client_key)
+        if (cert, key_path) not in self._certificate_cache:
+            self._certificate_cache[cert, key_path] = read_client_certificate(cert, key_path)
+        certificate = self._certificate_cache[cert, key_path]
         request = HttpOptions(**options.fields(RequestKeys), client_certificate=certificate)
         return MonitorOptions(
             common=options.fields(CheckKeys),
@@ -189,7 +189,7 @@ class OptionReader:
             redis=options.fields(CheckKeys, RedisKeys, _RedisLogin),
         )
 
-    def _add(self, options: Options, flag: Flag[Any], raw_value: object, origin: Origin) -> None:
+    def _add(self, options: LbOptions, flag: Flag[Any], raw_value: object, origin: Origin) -> None:
         """Parse one value into ``options``. Errors are recorded, or raised as `InvalidValue`."""
         # The cache key includes the type because True == 1.
         is_cacheable = isinstance(raw_value, str | int | float) and flag.key not in LOGIN_KEYS
@@ -197,12 +197,12 @@ class OptionReader:
             options.values[flag] = self._parse_cache[flag, type(raw_value), raw_value]
             return
         if flag is HttpCheckKeys.expect and type(raw_value) is int:
-            code = raw_value if 100 <= raw_value <= 599 else 200
+            status_code = raw_value if 100 <= raw_value <= 599 else 200
             raise InvalidValue(
                 "expected a range of status codes, such as [200, 299]; "
-                f"for {code} alone, write [{code}, {code}]"
+                f"for {status_code} alone, write [{status_code}, {status_code}]"
             )
-        reader = ValueReader(flag.kind, origin, self.findings, self.environ)
+        reader = ValueReader(flag.kind, origin, self.problems, self.environ)
         value = reader.read((raw_value,))
         if not reader.has_failed:
             options.values[flag] = self._resolve(flag, value, raw_value, origin)
@@ -211,28 +211,28 @@ class OptionReader:
 
     def _resolve(self, flag: Flag[Any], value: Any, raw_value: object, origin: Origin) -> object:
         """Validate a parsed value, and read the files and variables that it names."""
-        if flag is HttpCheckKeys.expect and not _are_ranges(value):
+        if flag is HttpCheckKeys.expect and not _are_valid_ranges(value):
             raise InvalidValue(f"expected {_RANGES_HINT}, {describe_value(raw_value)}")
         if flag is RequestKeys.headers:
             value = read_headers(value, self.environ)
             for path in world_readable_files(value):
-                self.findings.warn(origin.where(), world_readable_warning(path))
+                self.problems.warn(origin.where(), world_readable_warning(path))
         elif flag is RequestKeys.ca:
-            value, damage = read_ca(value)
-            if damage is not None:
-                self.findings.warn(origin.where(), damage)
+            value, warning = read_ca(value)
+            if warning is not None:
+                self.problems.warn(origin.where(), warning)
         if flag.owner is RequestKeys and flag.key not in LOGIN_KEYS:
             # Validate the option now, so that an error points at its key.
             HttpOptions(**{flag.field_name: value})
         return value
 
-    def _assign_login(self, options: Options, name: str, table: Mapping[str, object]) -> None:
+    def _assign_login(self, options: LbOptions, name: str, table: Mapping[str, object]) -> None:
         """Turn the credentials into an HTTP header or a Redis login, or raise `InvalidValue`."""
         user, password = options.pop(RequestKeys.user), options.pop(RequestKeys.password)
         token = options.pop(RequestKeys.token)
         if not _is_redis_login(table):
-            login = read_login(user, password, token, self.environ) or ""
-            header = (AUTHORIZATION, SourcedValue(self._login_source(name, table), login))
+            auth = authorization_header_value(user, password, token, self.environ) or ""
+            header = (AUTHORIZATION_HEADER, SourcedValue(self._login_label(name, table), auth))
             headers = (*(options.get(RequestKeys.headers) or ()), header)
             HttpOptions(headers=headers)  # Validates the headers together.
             options.values[RequestKeys.headers] = headers
@@ -242,10 +242,10 @@ class OptionReader:
             raise InvalidValue("user is set without password; set both")
         else:
             user = read_secret(user, self.environ).reveal() if user else ""
-            secret = SourcedValue(self._login_source(name, table), password.reveal())
+            secret = SourcedValue(self._login_label(name, table), password.reveal())
             options.values |= {_RedisLogin.user: user, _RedisLogin.password: secret}
 
-    def _login_source(self, name: str, table: Mapping[str, object]) -> str:
+    def _login_label(self, name: str, table: Mapping[str, object]) -> str:
         """Return a label that distinguishes credentials without revealing them, for use in monitor
         IDs.
 
@@ -255,28 +255,28 @@ class OptionReader:
         for key in LOGIN_KEYS:
             text = str(table.get(key, ""))
             if text and key != "user" and not text.startswith(("env:", "file:")):
-                text = f"{key} of {self._secrets.setdefault(text, name)}"
+                text = f"{key} of {self._lb_name_by_secret.setdefault(text, name)}"
             parts.append(text)
         return " ".join(filter(None, parts))
 
-    def check_keys_apply(
+    def report_inapplicable_keys(
         self, lb: LoadBalancer, table: Mapping[str, object], origin: Origin
     ) -> None:
         """Report the keys that apply to none of the load balancer's checks."""
-        kinds = {e.monitor.kind for e in lb.configured}
+        check_kinds = {e.monitor.kind for e in lb.configured_endpoints}
         # For each group of keys: the checks that it applies to, and the end of the warning.
-        http = kinds & HTTP_PROTOCOLS, " without an HTTP check"
+        http_requirement = check_kinds & HTTP_PROTOCOLS, " without an HTTP check"
         requirements: dict[object, tuple[Collection[object], str]] = {
-            HttpCheckKeys: http,
-            RequestKeys: http,
+            HttpCheckKeys: http_requirement,
+            RequestKeys: http_requirement,
             ClientCertificateKeys: (
-                kinds & {*HTTP_PROTOCOLS, "tls"},
+                check_kinds & {*HTTP_PROTOCOLS, "tls"},
                 " without an HTTP or tls:// check",
             ),
-            TcpKeys: (kinds & {"tcp", "tls"}, " without a tcp:// or tls:// check"),
-            CommandKeys: (kinds & {EXEC}, " without an exec check"),
+            TcpKeys: (check_kinds & {"tcp", "tls"}, " without a tcp:// or tls:// check"),
+            CommandKeys: (check_kinds & {EXEC}, " without an exec check"),
             ProxyKeys: (
-                {e.monitor.protocol for e in lb.configured} & TCP_PROTOCOLS,
+                {e.monitor.protocol for e in lb.configured_endpoints} & TCP_PROTOCOLS,
                 ", because none of this load balancer's checks uses a TCP connection",
             ),
             AutoCheckKeys: (
@@ -288,24 +288,24 @@ class OptionReader:
             ),
         }
         for key, option in LB_KEYS.items():
-            if key not in table or (key in ("ca", "server-name") and "tls" in kinds):
+            if key not in table or (key in ("ca", "server-name") and "tls" in check_kinds):
                 continue
             if key in LOGIN_KEYS and _is_redis_login(table):
                 # A targets file has a template for HTTP checks even if it lists none.
                 templates = (source.patterns[0] for source in lb.sources)
                 protocols = {endpoint.monitor.protocol for endpoint in (*lb.endpoints, *templates)}
                 if key == "password" and protocols & HTTP_PROTOCOLS:
-                    self.findings.error(
+                    self.problems.error(
                         origin.where(key),
                         "cannot be used for both a Redis role check and an HTTP check in the same "
                         "load balancer",
                     )
             elif option.owner in requirements:
-                checks, reason = requirements[option.owner]
-                if not checks:
-                    self.findings.warn(origin.where(key), f"has no effect{reason}")
+                applicable_checks, reason = requirements[option.owner]
+                if not applicable_checks:
+                    self.problems.warn(origin.where(key), f"has no effect{reason}")
 
 
-def _are_ranges(codes: tuple[int, ...]) -> bool:
-    lows, highs = codes[::2], codes[1::2]
-    return 0 < len(lows) == len(highs) and all(map(le, lows, highs))
+def _are_valid_ranges(codes: tuple[int, ...]) -> bool:
+    lower_bounds, upper_bounds = codes[::2], codes[1::2]
+    return 0 < len(lower_bounds) == len(upper_bounds) and all(map(le, lower_bounds, upper_bounds))

@@ -27,13 +27,13 @@ from dnslb.config.syntax.toml import FromFile
 from dnslb.config.syntax.value_parsing import format_duration
 from dnslb.config.tables import cname, split_horizon
 from dnslb.config.tables.endpoint_sources import read_sources, split_host_name
-from dnslb.config.tables.lb_options import MonitorOptions, OptionReader, Options
+from dnslb.config.tables.lb_options import LbOptions, MonitorOptions, OptionReader
 from dnslb.config.tables.table_keys import (
+    ALL_LB_KEYS,
     DECLARED_FROM,
     DISCOVER_KEYS,
     ENDPOINT_KEYS,
     FROM,
-    KEYS,
     LB_KEYS,
     SITE,
     AutoCheckKeys,
@@ -56,7 +56,7 @@ from dnslb.model.checks.monitor import PROTOCOLS, Monitor
 from dnslb.model.checks.service_protocols import SERVICES, service_of_url
 from dnslb.model.cname import CNAME
 from dnslb.model.names import MARKER_LABEL, lookup_by_zone, plain_name, qualify_name, to_name
-from dnslb.net.system.programs import why_not_executable
+from dnslb.net.system.programs import not_executable_reason
 
 ENDPOINTS_MAX = 20_000
 NAME_LENGTH_MAX = 1024
@@ -66,12 +66,12 @@ EXPECTED_ENDPOINT = (
     'an endpoint such as "192.0.2.1" or "tcp://192.0.2.1:443", '
     'or a table such as { monitor = "http://10.0.0.1:80", address = "192.0.2.1" }'
 )
-_ADDRESS_LIKE = re.compile(r"[0-9][0-9./:]{0,60}")
-_ADDRESS_AND_PORT = re.compile(r"[0-9]{1,3}(\.[0-9]{1,3}){3}:[0-9]{1,5}")
+_ADDRESS_LIKE_PATTERN = re.compile(r"[0-9][0-9./:]{0,60}")
+_ADDRESS_PORT_PATTERN = re.compile(r"[0-9]{1,3}(\.[0-9]{1,3}){3}:[0-9]{1,5}")
 _ENDPOINT_SEPARATOR = re.compile(r",(?=\w+://)")
 
 
-class _Endpoints(NamedTuple):
+class _ParsedEndpoints(NamedTuple):
     """The parsed endpoints of one load balancer."""
 
     entries: dict[Endpoint | EndpointSource, None]
@@ -84,7 +84,7 @@ class _Endpoints(NamedTuple):
 class LoadBalancerReader:
     """Parses load balancers one by one, and accumulates them and their errors."""
 
-    findings: ProblemCollector
+    problems: ProblemCollector
     environ: Mapping[str, str] = field(default_factory=dict)
     isolates_errors: bool = False
     """Whether an error only marks its load balancer as faulty instead of failing the whole
@@ -99,73 +99,73 @@ class LoadBalancerReader:
     """`Policy` fields for load balancers that do not set them."""
     declares: bool = False
     """Whether it parses the templates of discovered names, whose sources declare the names."""
-    _origins: dict[str, Origin] = field(default_factory=dict)
-    _endpoints: int = 0
-    _cnames: dict[str, LoadBalancer] = field(default_factory=dict)
+    _origins_by_name: dict[str, Origin] = field(default_factory=dict)
+    _endpoint_count: int = 0
+    _cname_lbs: dict[str, LoadBalancer] = field(default_factory=dict)
     _option_reader: OptionReader = field(init=False)
 
     def __post_init__(self) -> None:
-        known_keys = (*LB_KEYS, *DISCOVER_KEYS) if self.declares else KEYS
-        self._option_reader = OptionReader(self.findings, self.environ, known_keys)
+        known_keys = (*LB_KEYS, *DISCOVER_KEYS) if self.declares else ALL_LB_KEYS
+        self._option_reader = OptionReader(self.problems, self.environ, known_keys)
 
     def add_table(self, table: object, origin: FromFile) -> None:
         """Add the load balancers from the ``[lb]`` table of a file."""
         if not isinstance(table, dict):
-            self.findings.error(origin.where(), f"expected a table [lb], {describe_value(table)}")
+            self.problems.error(origin.where(), f"expected a table [lb], {describe_value(table)}")
             return
         # Count first, because parsing up to the limit takes seconds. This is a lower bound: an
         # endpoint counts once for each of its providers.
-        self._enforce_limit(sum(map(_count_endpoints, table.values())))
+        self._enforce_endpoint_limit(sum(map(_count_endpoints, table.values())))
         for key, value in table.items():
             key_origin = origin.child(key)
             if unquoted_names := _find_unquoted_dns_names(key, value):
                 for path, is_table in unquoted_names:
                     name = json.dumps(".".join(path), ensure_ascii=False)
                     correction = f"[lb.{name}]" if is_table else f"{name} = [...]"
-                    sentence = f"a name that contains dots must be quoted: write {correction}"
-                    self.findings.error(origin.where(*path), sentence)
+                    error_text = f"a name that contains dots must be quoted: write {correction}"
+                    self.problems.error(origin.where(*path), error_text)
             elif isinstance(value, dict):
-                self._add(key, value, key_origin, key_origin.child("endpoints"))
+                self._add_lb(key, value, key_origin, key_origin.child("endpoints"))
             elif isinstance(value, list):
-                self._add(key, {"endpoints": value}, key_origin, key_origin)
-            elif isinstance(value, str) and key not in KEYS:
-                self._add(key, {"endpoints": _split_endpoints(value)}, key_origin, key_origin)
+                self._add_lb(key, {"endpoints": value}, key_origin, key_origin)
+            elif isinstance(value, str) and key not in ALL_LB_KEYS:
+                self._add_lb(key, {"endpoints": _split_endpoints(value)}, key_origin, key_origin)
             else:
-                expected = f"a list of endpoints or a table [{format_key_path(('lb', key))}]"
-                message = f"expected {expected}, {describe_value(value)}"
-                if key in KEYS:
+                expected_text = f"a list of endpoints or a table [{format_key_path(('lb', key))}]"
+                message = f"expected {expected_text}, {describe_value(value)}"
+                if key in ALL_LB_KEYS:
                     message = f"not valid directly under [lb]{unknown_key_hint(key, ())}"
-                errors_before = self.findings.count
-                self.findings.error(key_origin.where(), message)
+                errors_before = self.problems.error_count
+                self.problems.error(key_origin.where(), message)
                 if "." in key:
-                    with self.findings.recording_errors(key_origin):
+                    with self.problems.recording_errors(key_origin):
                         self._isolate_errors([self._register_name(key, key_origin)], errors_before)
 
-    def add_texts(self, texts: Iterable[str], origin: Origin) -> None:
+    def add_inline_specs(self, specs: Iterable[str], origin: Origin) -> None:
         """Add load balancers given as ``name=url,url`` in a flag or environment variable."""
-        for text in texts:
-            name, equals, urls = text.partition("=")
-            if not equals or not urls:
+        for text in specs:
+            name, separator, urls_text = text.partition("=")
+            if not separator or not urls_text:
                 example = "NAME=URL,..., such as www.example.org=http://192.0.2.1:80"
-                self.findings.error(origin.where(), f"expected {example}, {describe_value(text)}")
+                self.problems.error(origin.where(), f"expected {example}, {describe_value(text)}")
                 continue
             lb_origin = FromText(origin, format_key_path((name,)))
-            table: dict[str, object] = {"endpoints": _split_endpoints(urls)}
-            self._add(name, table, lb_origin, lb_origin)
+            table: dict[str, object] = {"endpoints": _split_endpoints(urls_text)}
+            self._add_lb(name, table, lb_origin, lb_origin)
 
-    def read_template(
+    def read_templates(
         self, domain: str, table: dict[str, object], origin: FromFile, errors_before: int
     ) -> tuple[LoadBalancer, ...]:
         """Return a ``[discover]`` table's templates; errors after ``errors_before`` are its own."""
         lb_count = len(self.loadbalancers)
-        self._add(f"*.{domain}", table, origin, origin, errors_before)
+        self._add_lb(f"*.{domain}", table, origin, origin, errors_before)
         return tuple(replace(lb, table=table_key(lb)) for lb in self.loadbalancers[lb_count:])
 
     @property
     def _sources_key(self) -> str:
         return DECLARED_FROM if self.declares else FROM
 
-    def _add(
+    def _add_lb(
         self,
         key: str,
         table: dict[str, object],
@@ -173,24 +173,24 @@ class LoadBalancerReader:
         list_origin: Origin,
         errors_before: int | None = None,
     ) -> None:
-        errors_before = self.findings.count if errors_before is None else errors_before
+        errors_before = self.problems.error_count if errors_before is None else errors_before
         name = ""
-        with self.findings.recording_errors(origin):
+        with self.problems.recording_errors(origin):
             name = self._register_name(key, origin)
-        if isinstance(record := table.get("record"), str) and record.upper() == CNAME:
+        if isinstance(record_kind := table.get("record"), str) and record_kind.upper() == CNAME:
             table = {**table, "record": CNAME}
         providers = lookup_by_zone(name, self.providers) or ("",)
-        for at, sentence in split_horizon.find_errors(table, providers):
-            parent = list_origin if isinstance(at, int) else origin
-            self.findings.error(parent.where(self._sources_key if at == FROM else at), sentence)
+        for pos, message in split_horizon.find_split_horizon_errors(table, providers):
+            parent = list_origin if isinstance(pos, int) else origin
+            self.problems.error(parent.where(self._sources_key if pos == FROM else pos), message)
         names = [name and qualify_name(name, p) for p in providers] if providers[1:] else [name]
-        for own_name, provider in zip(names, providers, strict=True):
+        for qualified_name, provider in zip(names, providers, strict=True):
             provider_table = split_horizon.table_for(table, provider)
             # If reading the load balancer for its first provider gave an error, skip the other
             # providers, which would repeat that error.
-            should_read = provider == providers[0] or self.findings.count == errors_before
-            if should_read and split_horizon.is_published(provider_table):
-                self._read_table(own_name, key, provider_table, origin, list_origin)
+            should_read = provider == providers[0] or self.problems.error_count == errors_before
+            if should_read and split_horizon.has_published_endpoints(provider_table):
+                self._add_provider_lb(qualified_name, key, provider_table, origin, list_origin)
         if name:
             self._isolate_errors(names, errors_before)
 
@@ -200,7 +200,7 @@ class LoadBalancerReader:
         ``prior_errors`` is the number of errors before it was parsed. ``names`` has the load
         balancer's name at each provider.
         """
-        if not self.isolates_errors or not (errors := self.findings.pop_errors_after(prior_errors)):
+        if not self.isolates_errors or not (errors := self.problems.pop_errors_after(prior_errors)):
             return
         self.lb_errors += errors
         while self.loadbalancers and self.loadbalancers[-1].name in names:
@@ -208,42 +208,42 @@ class LoadBalancerReader:
         fault = f"configuration error{' in' if errors[0].place else ':'} {errors[0]}"
         self.loadbalancers += [LoadBalancer(name, (), fault=fault) for name in names]
 
-    def _read_table(
+    def _add_provider_lb(
         self, name: str, key: str, table: dict[str, object], origin: Origin, list_origin: Origin
     ) -> None:
         """Add the load balancer for one provider, unless it has errors.
 
         If ``name`` is "", because ``key`` is invalid, only look for further errors.
         """
-        findings, dns_name = self.findings, plain_name(name or key)
-        errors_before, record = findings.added_count, table.get("record", "address")
+        problems, dns_name = self.problems, plain_name(name or key)
+        errors_before, record_kind = problems.added_count, table.get("record", "address")
         options = self._option_reader.read(dns_name, table, origin)
-        if record == CNAME:
+        if record_kind == CNAME:
             # `read_sources` alone validates the sources of names.
             cname_table = {**table, FROM: []} if self.declares else table
-            for invalid_key, sentence in cname.find_errors(dns_name, cname_table, self.providers):
-                findings.error(origin.where(invalid_key), sentence)
-        if findings.added_count > errors_before:
-            if record not in RECORD_KINDS:
+            for invalid_key, message in cname.find_errors(dns_name, cname_table, self.providers):
+                problems.error(origin.where(invalid_key), message)
+        if problems.added_count > errors_before:
+            if record_kind not in RECORD_KINDS:
                 return  # The endpoints cannot be validated without knowing what they publish.
-            options = Options()
+            options = LbOptions()
         items = table.get("endpoints", [] if FROM in table else None)
         if isinstance(items, list) and (items or FROM in table):
-            self._endpoints += len(items)
-            self._enforce_limit(self._endpoints)
-            with findings.recording_errors(origin):
+            self._endpoint_count += len(items)
+            self._enforce_endpoint_limit(self._endpoint_count)
+            with problems.recording_errors(origin):
                 endpoints = self._read_endpoints(name, table, items, options, origin, list_origin)
-                if name and findings.added_count == errors_before:
+                if name and problems.added_count == errors_before:
                     self._accept(self._build(name, endpoints, options), table, origin, list_origin)
         elif items is not None:
             detail = describe_value(items) if items else "found none"
-            findings.error(list_origin.where(), f"expected a list of endpoints, {detail}")
+            problems.error(list_origin.where(), f"expected a list of endpoints, {detail}")
         elif not self.declares:  # The missing key of a [discover] table has been reported.
-            findings.error(origin.where(), f"has no endpoints; set endpoints or {FROM}")
+            problems.error(origin.where(), f"has no endpoints; set endpoints or {FROM}")
 
-    def _build(self, name: str, endpoints: _Endpoints, options: Options) -> LoadBalancer:
+    def _build(self, name: str, endpoints: _ParsedEndpoints, options: LbOptions) -> LoadBalancer:
         """Build a load balancer from its parsed parts, or raise `InvalidValue`."""
-        policy, role = options.policy(self.defaults), options.fields(RedisKeys).get("role")
+        policy, role = options.build_policy(self.defaults), options.fields(RedisKeys).get("role")
         static_entries = tuple(entry for entry in endpoints.entries if isinstance(entry, Endpoint))
         sources = tuple(entry for entry in endpoints.entries if isinstance(entry, EndpointSource))
         options_path = options.get(AutoCheckKeys.options_path) or ""
@@ -255,11 +255,11 @@ class LoadBalancerReader:
     ) -> None:
         """Add a load balancer, and report the problems that only show once it is complete."""
         self._check_consistency(lb, table, origin)
-        self._option_reader.check_keys_apply(lb, table, origin)
+        self._option_reader.report_inapplicable_keys(lb, table, origin)
         if lb.policy.is_cname:
-            if (loop := cname.find_loop(lb, self._cnames)) is not None:
-                self.findings.error(list_origin.where(), loop)
-            self._cnames[lb.name] = lb
+            if (loop_error := cname.describe_cname_loop(lb, self._cname_lbs)) is not None:
+                self.problems.error(list_origin.where(), loop_error)
+            self._cname_lbs[lb.name] = lb
         self.loadbalancers.append(lb)
 
     def _register_name(self, key: str, origin: Origin) -> str:
@@ -269,45 +269,45 @@ class LoadBalancerReader:
         name = to_name(key)
         if name.partition(".")[0] == MARKER_LABEL:
             raise InvalidValue(f"{MARKER_LABEL} is reserved for the ownership marker")
-        if (first := self._origins.get(name)) is not None:
+        if (prev := self._origins_by_name.get(name)) is not None:
             subject = f"the domain {name[2:]}" if self.declares else f"load balancer {name}"
-            raise InvalidValue(f"{subject} is configured twice; first defined at {first.where()}")
-        self._origins[name] = origin
+            raise InvalidValue(f"{subject} is configured twice; first defined at {prev.where()}")
+        self._origins_by_name[name] = origin
         return name
 
     def _read_endpoints(
         self,
         name: str,
         table: dict[str, object],
-        items: list[object],
-        options: Options,
+        raw_endpoints: list[object],
+        options: LbOptions,
         origin: Origin,
         list_origin: Origin,
-    ) -> _Endpoints:
+    ) -> _ParsedEndpoints:
         """Parse the endpoints and discovery sources. Invalid ones are recorded and omitted.
 
         Raises `InvalidValue` if the options of their checks conflict.
         """
         checks = self._option_reader.monitor_options(options)
         site = options.get(EndpointKeys.site) or ""
-        page = {**checks.http, "path": options.get(AutoCheckKeys.path) or "/"}
-        endpoints, servers = result = _Endpoints({}, [])
+        http_options = {**checks.http, "path": options.get(AutoCheckKeys.path) or "/"}
+        endpoints, servers = parsed_endpoints = _ParsedEndpoints({}, [])
         if FROM in table:
-            with self.findings.recording_errors(origin, self._sources_key):
+            with self.problems.recording_errors(origin, self._sources_key):
                 sources = read_sources(
                     table[FROM], checks.for_targets, checks.http, declares=self.declares, site=site
                 )
                 endpoints |= dict.fromkeys(sources)
         is_cname = table.get("record") == CNAME
         parse = partial(_endpoint, options=checks, site=site)
-        for i, item in enumerate(items):
+        for i, item in enumerate(raw_endpoints):
             if item is split_horizon.NOT_PUBLISHED:
                 continue
-            with self.findings.recording_errors(list_origin, i):
+            with self.problems.recording_errors(list_origin, i):
                 if not is_cname and (address := _bare_address(item)) is not None:
                     if any(address == server.address for server in servers):
                         raise InvalidValue(f"{address} is listed twice")
-                    servers.append(_auto_detected_endpoint(name, address, item, page, site))
+                    servers.append(_auto_detected_endpoint(name, address, item, http_options, site))
                     endpoints |= dict.fromkeys(detection_checks(servers[-1:]))
                     continue
                 endpoint = cname.read_endpoint(name, item, parse) if is_cname else parse(item)
@@ -315,44 +315,44 @@ class LoadBalancerReader:
                     label = endpoint.label if isinstance(endpoint, Endpoint) else endpoint.place
                     raise InvalidValue(f"{label} is listed twice")
                 endpoints[endpoint] = None
-        return result
+        return parsed_endpoints
 
-    def _enforce_limit(self, endpoints: int) -> None:
+    def _enforce_endpoint_limit(self, endpoint_count: int) -> None:
         """Raise `ConfigProblems`, with the errors so far, if there are too many endpoints."""
-        if endpoints > ENDPOINTS_MAX:
-            self.findings.error("", f"more than {ENDPOINTS_MAX} endpoints are configured")
-            self.findings.raise_if_fatal()
+        if endpoint_count > ENDPOINTS_MAX:
+            self.problems.error("", f"more than {ENDPOINTS_MAX} endpoints are configured")
+            self.problems.raise_if_errors()
 
     def _check_consistency(
         self, lb: LoadBalancer, table: Mapping[str, object], origin: Origin
     ) -> None:
         """Report settings that the model accepts but that are probably unintended."""
-        policy, findings = lb.policy, self.findings
+        policy, problems = lb.policy, self.problems
         if policy.min_share is None and policy.min_published > len(lb.addresses) and not lb.sources:
-            findings.error(
+            problems.error(
                 origin.where("min-published"),
                 f"{policy.min_published} exceeds the number of addresses ({len(lb.addresses)}); "
                 "lower it or add endpoints",
             )
         fallback = (*policy.fallback, *policy.fallback_names)
         if len(set(fallback)) != len(fallback):
-            findings.error(origin.where("fallback"), "an address is listed twice")
+            problems.error(origin.where("fallback"), "an address is listed twice")
         if plain_name(lb.name) in fallback:
-            findings.error(origin.where("fallback"), "a load balancer cannot be its own fallback")
+            problems.error(origin.where("fallback"), "a load balancer cannot be its own fallback")
         if fallback and policy.when_all_down != "fallback":
-            findings.warn(
+            problems.warn(
                 origin.where("fallback"),
                 f'has no effect while when-all-down is "{policy.when_all_down}"; set '
                 'when-all-down = "fallback" to use it',
             )
-        endpoints = lb.configured
+        endpoints = lb.configured_endpoints
         for program in {e.monitor.arguments[0] for e in endpoints if e.monitor.protocol == EXEC}:
-            if (reason := why_not_executable(program)) is not None:
-                findings.warn(origin.where("endpoints"), reason)
+            if (reason := not_executable_reason(program)) is not None:
+                problems.warn(origin.where("endpoints"), reason)
         monitor = endpoints[0].monitor
-        is_auto_default = bool(lb.visits.servers) and "timeout" not in table
-        if monitor.timeout_s > monitor.interval_s and not is_auto_default:
-            findings.warn(
+        has_auto_check_timeout = bool(lb.visits.servers) and "timeout" not in table
+        if monitor.timeout_s > monitor.interval_s and not has_auto_check_timeout:
+            problems.warn(
                 origin.where("timeout" if "timeout" in table else "interval"),
                 f"the timeout ({format_duration(monitor.timeout_s)}) is longer than the "
                 f"interval ({format_duration(monitor.interval_s)}), so an unresponsive "
@@ -360,16 +360,16 @@ class LoadBalancerReader:
             )
         protocols = {e.monitor.kind for e in endpoints}
         if len(protocols) > 1:
-            kinds: dict[tuple[str, int], str] = {}
+            kinds_by_key: dict[tuple[str, int], str] = {}
             for e in lb.endpoints:
-                if kinds.setdefault((e.id, e.priority), e.monitor.kind) != e.monitor.kind:
-                    findings.error(origin.where("endpoints"), f"{e.label} is listed twice")
+                if kinds_by_key.setdefault((e.id, e.priority), e.monitor.kind) != e.monitor.kind:
+                    problems.error(origin.where("endpoints"), f"{e.label} is listed twice")
 
 
 def _endpoint(item: object, options: MonitorOptions, site: str) -> Endpoint | EndpointSource:
     """Parse one endpoint with an explicit check. ``site`` is the default if it sets none."""
     if isinstance(item, str):
-        _reject_bare_address(item)
+        _reject_malformed_address(item)
         name, monitor = _monitor(item, options)
         return _endpoint_or_source(name, Endpoint(monitor, monitor.host, site=site))
     if not isinstance(item, dict):
@@ -380,7 +380,7 @@ def _endpoint(item: object, options: MonitorOptions, site: str) -> Endpoint | En
             if key == "url":
                 hint = "; did you mean monitor?"
             raise InvalidValue(f"unknown endpoint key {key[:80]!r}{hint}")
-    if cname.TARGET in item:
+    if cname.TARGET_KEY in item:
         raise InvalidValue('target requires record = "CNAME" in the load balancer\'s table')
     url, priority = item.get("monitor"), item.get("priority", 0)
     if not isinstance(url, str):
@@ -403,19 +403,19 @@ def _endpoint(item: object, options: MonitorOptions, site: str) -> Endpoint | En
 
 
 def _auto_detected_endpoint(
-    name: str, address: str, item: object, http: Mapping[str, Any], site: str
+    name: str, address: str, raw_endpoint: object, http_options: Mapping[str, Any], site: str
 ) -> Endpoint:
     """Parse an endpoint that is a bare address, whose check is auto-detected.
 
-    ``http`` holds the options for its HTTP checks.
+    ``http_options`` holds the options for its HTTP checks.
     """
     # An invalid name is "" and already reported, so it must not fail again as a Host header.
-    server = template_endpoint(plain_name(name) or "invalid", address, **http)
-    table = item if isinstance(item, dict) else {}
-    url = f"tcp://{server.monitor.host_port}"
+    template = template_endpoint(plain_name(name) or "invalid", address, **http_options)
+    table = raw_endpoint if isinstance(raw_endpoint, dict) else {}
+    url = f"tcp://{template.monitor.host_port}"
     endpoint = _endpoint({**table, "monitor": url}, MonitorOptions({}, {}, {}, {}, {}), site)
     assert isinstance(endpoint, Endpoint)
-    return replace(endpoint, monitor=server.monitor)
+    return replace(endpoint, monitor=template.monitor)
 
 
 def _find_unquoted_dns_names(key: str, value: object) -> list[tuple[tuple[str, ...], bool]]:
@@ -424,39 +424,39 @@ def _find_unquoted_dns_names(key: str, value: object) -> list[tuple[tuple[str, .
     TOML parses such a name as nested tables. Returns each name's labels, and whether its value is
     a table.
     """
-    names: list[tuple[tuple[str, ...], bool]] = []
+    unquoted_names: list[tuple[tuple[str, ...], bool]] = []
     stack: list[tuple[tuple[str, ...], object]] = [((key,), value)]
     while stack and "." not in key:
         path, table = stack.pop()
         if not isinstance(table, dict) or len(path) > LABELS_MAX:
             continue
         for label, child in table.items():
-            if label in KEYS or typo_hint(label, ("endpoints",)):
+            if label in ALL_LB_KEYS or typo_hint(label, ("endpoints",)):
                 continue
             if isinstance(child, list) or (
-                isinstance(child, dict) and not child.keys().isdisjoint(KEYS)
+                isinstance(child, dict) and not child.keys().isdisjoint(ALL_LB_KEYS)
             ):
-                names.append(((*path, label), isinstance(child, dict)))
+                unquoted_names.append(((*path, label), isinstance(child, dict)))
             else:
                 stack.append(((*path, label), child))
-    return names
+    return unquoted_names
 
 
-def _reject_bare_address(item: str) -> None:
+def _reject_malformed_address(item: str) -> None:
     """Raise `InvalidValue` if ``item`` is a malformed address, or has a port but no protocol."""
-    if _ADDRESS_AND_PORT.fullmatch(item):
+    if _ADDRESS_PORT_PATTERN.fullmatch(item):
         raise InvalidValue(f"{item!r} has no protocol; write tcp://{item} or http://{item}/")
-    if _ADDRESS_LIKE.fullmatch(item) and _bare_address(item) is None:
+    if _ADDRESS_LIKE_PATTERN.fullmatch(item) and _bare_address(item) is None:
         raise InvalidValue(
             f"invalid endpoint {item!r}: expected one IP address, such as 192.0.2.1, or a "
             "URL, such as tcp://192.0.2.1:443"
         )
 
 
-def _get_string(item: Mapping[str, object], key: str, default: str, expected: str) -> str:
+def _get_string(table: Mapping[str, object], key: str, default: str, expected_text: str) -> str:
     """Return the string at ``key`` of an endpoint's table, or raise `InvalidValue`."""
-    if not isinstance(value := item.get(key, default), str):
-        raise InvalidValue(f"expected {key} to be {expected}, {describe_value(value)}")
+    if not isinstance(value := table.get(key, default), str):
+        raise InvalidValue(f"expected {key} to be {expected_text}, {describe_value(value)}")
     return value
 
 
@@ -500,10 +500,10 @@ def _monitor(url: str, options: MonitorOptions) -> tuple[str, Monitor]:
 def _check_protocol(url: str) -> None:
     """Raise `InvalidValue` if the URL starts with neither a known protocol nor a known service."""
     protocol, separator, _ = url.partition("://")
-    known = dict.fromkeys((*PROTOCOLS, *SERVICES))
-    if separator and protocol.isalpha() and protocol.lower() not in known:
-        hint = "; did you mean ping?" if protocol.lower() == "icmp" else typo_hint(protocol, known)
+    names = dict.fromkeys((*PROTOCOLS, *SERVICES))
+    if separator and protocol.isalpha() and protocol.lower() not in names:
+        hint = "; did you mean ping?" if protocol.lower() == "icmp" else typo_hint(protocol, names)
         hint = hint or (
-            f"; use tcp for any TCP service, or one of {', '.join(sorted(known.keys() - {'tcp'}))}"
+            f"; use tcp for any TCP service, or one of {', '.join(sorted(names.keys() - {'tcp'}))}"
         )
         raise InvalidValue(f"unknown protocol {protocol[:80]!r}{hint}")

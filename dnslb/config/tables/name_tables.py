@@ -6,7 +6,7 @@ import json
 
 from dnslb.config.syntax.errors import describe_value, format_key_path
 from dnslb.config.syntax.toml import FromFile
-from dnslb.config.tables.http_options import secrets_in_headers
+from dnslb.config.tables.http_options import health_check_secrets
 from dnslb.config.tables.loadbalancers import LoadBalancerReader
 from dnslb.config.tables.table_keys import (
     DECLARED_FROM,
@@ -20,7 +20,7 @@ from dnslb.model.balancers.discovered_names import NameTable
 from dnslb.model.names import is_within, lookup_by_zone, to_name
 
 TABLES_MAX = 100
-_SHARED_CREDENTIALS = (
+_SHARED_CREDENTIALS_WARNING = (
     "its credentials reach every team, because the checks present them to any address and path "
     "that a team declares; use only credentials that all teams may have"
 )
@@ -31,16 +31,16 @@ def read_name_tables(
     tables: object, origin: FromFile, reader: LoadBalancerReader
 ) -> tuple[NameTable, ...]:
     """Parse the value of ``discover``, with a ``reader`` that has no other load balancers."""
-    findings = reader.findings
+    problems = reader.problems
     if not isinstance(tables, dict):
-        findings.error(origin.where(), f"expected a table such as {_EXAMPLE_TABLE}")
+        problems.error(origin.where(), f"expected a table such as {_EXAMPLE_TABLE}")
         return ()
     if len(tables) > TABLES_MAX:
-        findings.error(origin.where(), f"expected at most {TABLES_MAX} tables, found {len(tables)}")
+        problems.error(origin.where(), f"expected at most {TABLES_MAX} tables, found {len(tables)}")
         return ()
     name_tables = []
     for key, table in tables.items():
-        with findings.recording_errors(origin, key):
+        with problems.recording_errors(origin, key):
             name_tables.append(_read_table(key, table, origin.child(key), reader))
     return tuple(name_table for name_table in name_tables if name_table.templates)
 
@@ -53,24 +53,24 @@ def _read_table(key: str, table: object, origin: FromFile, reader: LoadBalancerR
     if (domain := to_name(key)).startswith("*"):
         correction = format_key_path(("discover", domain[2:]))
         raise InvalidValue(f"a table covers all names below its domain: write [{correction}]")
-    findings, errors_before = reader.findings, reader.findings.count
+    problems, errors_before = reader.problems, reader.problems.error_count
     for invalid_key in table.keys() & {"endpoints", FROM}:
         text = f"is not valid here; list other servers in a targets file, in {DECLARED_FROM}"
-        findings.error(origin.where(invalid_key), text)
+        problems.error(origin.where(invalid_key), text)
     providers = lookup_by_zone(domain, reader.providers)
     for zone, zone_providers in reader.providers.items():
         if is_within(zone, domain) and zone_providers != providers:
-            findings.error(origin.where(), f"contains {zone}, which another provider manages")
-    own = {key: value for key, value in table.items() if key in DISCOVER_KEYS}
-    limits = read_keys(own, DISCOVER_KEYS, origin, {}, findings)
-    lb_table = {k: v for k, v in table.items() if k not in (*own, "endpoints", FROM, DECLARED_FROM)}
+            problems.error(origin.where(), f"contains {zone}, which another provider manages")
+    cfg = {key: value for key, value in table.items() if key in DISCOVER_KEYS}
+    limits = read_keys(cfg, DISCOVER_KEYS, origin, {}, problems)
+    lb_table = {k: v for k, v in table.items() if k not in (*cfg, "endpoints", FROM, DECLARED_FROM)}
     if DECLARED_FROM in table:
         lb_table[FROM] = table[DECLARED_FROM]
     else:
-        findings.error(origin.where(), f"has no sources; set {DECLARED_FROM}")
-    templates = reader.read_template(domain, lb_table, origin, errors_before)
-    if secrets_in_headers(templates) or ClientCertificateKeys.client_crt.name in table:
-        findings.warn(origin.where(), _SHARED_CREDENTIALS)
+        problems.error(origin.where(), f"has no sources; set {DECLARED_FROM}")
+    templates = reader.read_templates(domain, lb_table, origin, errors_before)
+    if health_check_secrets(templates) or ClientCertificateKeys.client_crt.name in table:
+        problems.warn(origin.where(), _SHARED_CREDENTIALS_WARNING)
     return NameTable(domain, templates, **limits)
 
 

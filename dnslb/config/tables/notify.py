@@ -14,10 +14,10 @@ from dnslb.config.syntax.flag_types import URL
 from dnslb.config.syntax.toml import FromFile
 from dnslb.config.syntax.value_parsing import Secret, world_readable_warning
 from dnslb.config.tables.http_options import (
-    AUTHORIZATION,
+    AUTHORIZATION_HEADER,
     LOGIN_KEYS,
+    authorization_header_value,
     read_headers,
-    read_login,
     secrets_in,
     world_readable_files,
 )
@@ -25,7 +25,7 @@ from dnslb.config.tables.table_keys import NOTIFY_KEYS, NotifyKeys, read_keys
 from dnslb.errors import InvalidValue
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.net.local_address import is_loopback
-from dnslb.net.system.programs import why_not_executable
+from dnslb.net.system.programs import not_executable_reason
 
 KEY_BYTES_MIN, KEY_BYTES_MAX = 24, 64
 """The signing key lengths that the Standard Webhooks specification allows."""
@@ -49,7 +49,7 @@ class NotifyConfig:
     user: str | None = None
     password: Secret | None = None
     token: Secret | None = None
-    login: Secret | None = None
+    authorization_header: Secret | None = None
     """The Authorization header value built from ``user`` and ``password``, or from ``token``."""
     heartbeat: Secret | None = None
     """The URL that is requested periodically while dnslb is working (a dead man's switch)."""
@@ -66,7 +66,7 @@ class NotifyConfig:
         return bool(self.command) or self.webhook is not None
 
     @property
-    def receiver(self) -> str | None:
+    def receiver_description(self) -> str | None:
         """A description of the alert receiver that is safe to log.
 
         It omits the webhook's path and the command's arguments, which may be secret.
@@ -76,20 +76,20 @@ class NotifyConfig:
         return f"the command {self.command[0]}" if self.command else None
 
     @property
-    def heartbeat_receiver(self) -> str | None:
+    def heartbeat_description(self) -> str | None:
         return None if self.heartbeat is None else f"the heartbeat at {_host(self.heartbeat)}"
 
     @property
     def secrets(self) -> tuple[Secret, ...]:
-        texts = secrets_in(self.headers)
+        header_secrets = secrets_in(self.headers)
         candidates = (self.webhook, self.webhook_secret, self.password, self.token, self.heartbeat)
-        return (*texts, *(secret for secret in candidates if secret is not None))
+        return (*header_secrets, *(secret for secret in candidates if secret is not None))
 
     @property
     def headers(self) -> tuple[tuple[str, SourcedValue], ...]:
         """All configured webhook headers, including Authorization."""
-        login = self.login
-        auth_headers = ((AUTHORIZATION, SourcedValue("", login.reveal())),) if login else ()
+        login = self.authorization_header
+        auth_headers = ((AUTHORIZATION_HEADER, SourcedValue("", login.reveal())),) if login else ()
         return (*self.webhook_headers, *auth_headers)
 
     @property
@@ -97,83 +97,83 @@ class NotifyConfig:
         """The decoded webhook signing key. Raises ValueError if the secret is not a valid key."""
         if self.webhook_secret is None:
             return None
-        key = b64decode(self.webhook_secret.reveal().removeprefix(_KEY_PREFIX), validate=True)
-        if not KEY_BYTES_MIN <= len(key) <= KEY_BYTES_MAX:
+        key_bytes = b64decode(self.webhook_secret.reveal().removeprefix(_KEY_PREFIX), validate=True)
+        if not KEY_BYTES_MIN <= len(key_bytes) <= KEY_BYTES_MAX:
             raise ValueError
-        return key
+        return key_bytes
 
 
-def read_notify(
-    table: object, origin: FromFile, environ: Mapping[str, str], findings: ProblemCollector
+def read_notify_table(
+    table: object, origin: FromFile, environ: Mapping[str, str], problems: ProblemCollector
 ) -> NotifyConfig | None:
     """Parse the ``[notify]`` table, or record an error and return None."""
     if not isinstance(table, dict):
-        findings.error(origin.where(), f"expected a table [notify], {describe_value(table)}")
+        problems.error(origin.where(), f"expected a table [notify], {describe_value(table)}")
         return None
-    settings = read_keys(table, NOTIFY_KEYS, origin, environ, findings)
+    settings = read_keys(table, NOTIFY_KEYS, origin, environ, problems)
     header_flag = NotifyKeys.webhook_headers
     if header_flag.field_name in settings:
-        with findings.recording_errors(origin, header_flag.key):
+        with problems.recording_errors(origin, header_flag.key):
             headers = read_headers(settings.pop(header_flag.field_name), environ)
             HttpOptions(headers=headers)  # The constructor validates the headers.
             settings[header_flag.field_name] = headers
             for path in world_readable_files(headers):
-                findings.warn(origin.where(header_flag.key), world_readable_warning(path))
+                problems.warn(origin.where(header_flag.key), world_readable_warning(path))
     if len(settings) < len(table.keys() & NOTIFY_KEYS):
         return None
     config = NotifyConfig(**settings)
     try:
-        config = with_login(config, environ)
+        config = with_authorization_header(config, environ)
         HttpOptions(headers=config.headers)
         if config.command and config.webhook is not None:
             raise InvalidValue("command and webhook are both set; keep only one of them")
         if not config.sends_alerts and config.heartbeat is None:
             raise InvalidValue("no destination is configured; set command, webhook or heartbeat")
     except InvalidValue as error:
-        findings.error(origin.where(), str(error))
+        problems.error(origin.where(), str(error))
         return None
-    _check_destinations(config, table, origin, findings)
+    _check_destinations(config, table, origin, problems)
     return config
 
 
 def _check_destinations(
-    config: NotifyConfig, table: Mapping[str, object], origin: FromFile, findings: ProblemCollector
+    config: NotifyConfig, table: Mapping[str, object], origin: FromFile, problems: ProblemCollector
 ) -> None:
-    if config.command and (reason := why_not_executable(config.command[0])) is not None:
+    if config.command and (reason := not_executable_reason(config.command[0])) is not None:
         # This is not an error, because failover must work even if notifications do not.
-        findings.warn(origin.where("command"), reason)
+        problems.warn(origin.where("command"), reason)
     for key in () if config.sends_alerts else _MESSAGE_KEYS:
         if key in table:
-            findings.warn(origin.where(key), "has no effect without command or webhook")
+            problems.warn(origin.where(key), "has no effect without command or webhook")
     if config.webhook is None:
         for key in ("webhook-secret", "webhook-headers", *LOGIN_KEYS):
             if key in table:
-                findings.warn(origin.where(key), "has no effect without webhook")
+                problems.warn(origin.where(key), "has no effect without webhook")
     else:
-        _check_url(config.webhook, origin.child("webhook"), findings)
-        _check_key(config, origin, findings)
+        _check_url(config.webhook, origin.child("webhook"), problems)
+        _check_key(config, origin, problems)
     if config.heartbeat is not None:
-        _check_url(config.heartbeat, origin.child("heartbeat"), findings)
+        _check_url(config.heartbeat, origin.child("heartbeat"), problems)
 
 
-def with_login(config: NotifyConfig, environ: Mapping[str, str]) -> NotifyConfig:
+def with_authorization_header(config: NotifyConfig, environ: Mapping[str, str]) -> NotifyConfig:
     """Return ``config`` with the Authorization header built from its current credentials.
 
     Raises `InvalidValue`.
     """
-    text = read_login(config.user, config.password, config.token, environ)
-    return replace(config, login=None if text is None else Secret(text))
+    text = authorization_header_value(config.user, config.password, config.token, environ)
+    return replace(config, authorization_header=None if text is None else Secret(text))
 
 
-def _check_url(url: Secret, origin: FromFile, findings: ProblemCollector) -> None:
+def _check_url(url: Secret, origin: FromFile, problems: ProblemCollector) -> None:
     """Validate a webhook or heartbeat URL without quoting it, because it may be secret."""
     if not is_url(url):
-        findings.error(origin.where(), "expected a URL such as https://host/path")
+        problems.error(origin.where(), "expected a URL such as https://host/path")
         return
-    parts = urlsplit(url.reveal())
-    if parts.scheme == "http" and not is_loopback(parts.hostname or ""):
-        sentence = "the URL uses plain HTTP, so requests are sent unencrypted; use https"
-        findings.warn(origin.where(), sentence)
+    url_parts = urlsplit(url.reveal())
+    if url_parts.scheme == "http" and not is_loopback(url_parts.hostname or ""):
+        message = "the URL uses plain HTTP, so requests are sent unencrypted; use https"
+        problems.warn(origin.where(), message)
 
 
 def is_url(url: Secret) -> bool:
@@ -184,11 +184,11 @@ def is_url(url: Secret) -> bool:
         return False
 
 
-def _check_key(config: NotifyConfig, origin: FromFile, findings: ProblemCollector) -> None:
+def _check_key(config: NotifyConfig, origin: FromFile, problems: ProblemCollector) -> None:
     try:
         _ = config.key
     except (binascii.Error, ValueError):
-        findings.error(
+        problems.error(
             origin.where("webhook-secret"),
             f"expected {KEY_BYTES_MIN} to {KEY_BYTES_MAX} bytes in base64; generate a key with "
             "`openssl rand -base64 32`",
@@ -197,8 +197,8 @@ def _check_key(config: NotifyConfig, origin: FromFile, findings: ProblemCollecto
 
 def _host(url: Secret) -> str:
     """Return the URL's host, and its port if it has one, without any credentials."""
-    parts = urlsplit(url.reveal())
+    url_parts = urlsplit(url.reveal())
     # In https://user:123/x@host, what parses as the port is the start of a password.
-    if "@" in parts.path + parts.query + parts.fragment:
-        return parts.hostname or ""
-    return parts.netloc.rpartition("@")[2].lower()
+    if "@" in url_parts.path + url_parts.query + url_parts.fragment:
+        return url_parts.hostname or ""
+    return url_parts.netloc.rpartition("@")[2].lower()

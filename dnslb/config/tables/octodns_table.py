@@ -24,7 +24,7 @@ DEPTH_MAX = 8
 DNSLB_KEY_PREFIX = "dnslb-"
 WriteMode = Literal["rrset", "gap", "zone"]
 # octoDNS's own syntax for environment variables, which its provider classes do not expand.
-_OCTODNS_ENV = re.compile(r"env/([A-Za-z_]\w*)(/.*)?")
+_OCTODNS_ENV_PATTERN = re.compile(r"env/([A-Za-z_]\w*)(/.*)?")
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,8 +43,8 @@ class OctodnsTable:
     ownership: bool = True
 
 
-def read_octodns(
-    table: object, origin: FromFile, environ: Mapping[str, str], findings: ProblemCollector
+def read_octodns_table(
+    table: object, origin: FromFile, environ: Mapping[str, str], problems: ProblemCollector
 ) -> OctodnsTable:
     """Parse the ``[octodns]`` table into provider class arguments and dnslb's own settings.
 
@@ -53,31 +53,31 @@ def read_octodns(
     secrets. Invalid values are recorded as errors and omitted.
     """
     if not isinstance(table, dict):
-        findings.error(origin.where(), f"expected a table [octodns], {describe_value(table)}")
+        problems.error(origin.where(), f"expected a table [octodns], {describe_value(table)}")
         return OctodnsTable()
     dnslb_keys = {key: value for key, value in table.items() if key.startswith(DNSLB_KEY_PREFIX)}
     settings = {
-        key: _ArgumentConverter(origin, environ, findings).convert(value, (key,))
+        key: _ArgumentConverter(origin, environ, problems).convert(value, (key,))
         for key, value in table.items()
         if key not in dnslb_keys
     }
-    return OctodnsTable(settings, **read_keys(dnslb_keys, OCTODNS_KEYS, origin, {}, findings))
+    return OctodnsTable(settings, **read_keys(dnslb_keys, OCTODNS_KEYS, origin, {}, problems))
 
 
 class _ArgumentConverter:
     """Converts TOML values to arguments of the provider class, resolving references to secrets."""
 
     def __init__(
-        self, origin: FromFile, environ: Mapping[str, str], findings: ProblemCollector
+        self, origin: FromFile, environ: Mapping[str, str], problems: ProblemCollector
     ) -> None:
         self._origin = origin
         self._environ = environ
-        self._findings = findings
+        self._problems = problems
 
     def convert(self, value: object, path: tuple[str | int, ...]) -> object:
         if len(path) > DEPTH_MAX:
-            sentence = f"is nested more than {DEPTH_MAX} levels deep"
-            self._findings.error(self._origin.where(*path[:1]), sentence)
+            message = f"is nested more than {DEPTH_MAX} levels deep"
+            self._problems.error(self._origin.where(*path[:1]), message)
             return None
         match value:
             case dict():
@@ -85,29 +85,29 @@ class _ArgumentConverter:
             case list():
                 return [self.convert(child, (*path, i)) for i, child in enumerate(value)]
             case str() if value.startswith(("env:", "file:")):
-                return self._secret(value, self._origin.where(*path))
-            case str() if env_match := _OCTODNS_ENV.fullmatch(value):
-                self._findings.warn(
+                return self._resolve_secret(value, self._origin.where(*path))
+            case str() if env_match := _OCTODNS_ENV_PATTERN.fullmatch(value):
+                self._problems.warn(
                     self._origin.where(*path),
                     "is passed to the octoDNS provider literally; to read the environment "
                     f'variable, write "env:{env_match[1]}"',
                 )
             case datetime.date() | datetime.time():
-                sentence = "expected a string, found a date or time"
-                self._findings.error(self._origin.where(*path), sentence)
+                message = "expected a string, found a date or time"
+                self._problems.error(self._origin.where(*path), message)
                 return None
             case _:
                 pass
         return value
 
-    def _secret(self, text: str, location: str) -> Secret | None:
+    def _resolve_secret(self, text: str, location: str) -> Secret | None:
         try:
             secret = read_secret(text, self._environ)
         except InvalidValue as error:
-            self._findings.error(location, str(error))
+            self._problems.error(location, str(error))
             return None
         if text.startswith("file:") and is_world_readable(path := Path(text.removeprefix("file:"))):
-            self._findings.warn(location, world_readable_warning(path))
+            self._problems.warn(location, world_readable_warning(path))
         return secret
 
 

@@ -21,7 +21,7 @@ def table_for(table: Mapping[str, Any], provider: str) -> dict[str, Any]:
     """Return a load balancer's table with all per-provider values resolved for ``provider``."""
     provider_table = dict(table)
     if isinstance(endpoints := table.get("endpoints"), list):
-        provider_table["endpoints"] = [_endpoint_for(entry, provider) for entry in endpoints]
+        provider_table["endpoints"] = [_endpoint_for(endpoint, provider) for endpoint in endpoints]
     if isinstance(fallback := table.get("fallback"), dict):
         provider_table["fallback"] = fallback.get(provider, [])
     if isinstance(sources := table.get(FROM), dict):
@@ -33,23 +33,23 @@ def table_for(table: Mapping[str, Any], provider: str) -> dict[str, Any]:
     return provider_table
 
 
-def _published_key(item: Mapping[str, Any]) -> str:
+def _published_key(endpoint_table: Mapping[str, Any]) -> str:
     """Return the key of an endpoint's table that says what is published."""
-    return "target" if "target" in item else "address"
+    return "target" if "target" in endpoint_table else "address"
 
 
-def _endpoint_for(item: Any, provider: str) -> Any:
-    addresses = item.get(_published_key(item)) if isinstance(item, dict) else None
+def _endpoint_for(endpoint: Any, provider: str) -> Any:
+    addresses = endpoint.get(_published_key(endpoint)) if isinstance(endpoint, dict) else None
     if not isinstance(addresses, dict):
-        return item
+        return endpoint
     return (
-        {**item, _published_key(item): addresses[provider]}
+        {**endpoint, _published_key(endpoint): addresses[provider]}
         if provider in addresses
         else NOT_PUBLISHED
     )
 
 
-def is_published(table: Mapping[str, Any]) -> bool:
+def has_published_endpoints(table: Mapping[str, Any]) -> bool:
     """Return whether a load balancer has any endpoint to publish at one provider.
 
     ``table`` is the load balancer's table for that provider, from `table_for`.
@@ -59,7 +59,7 @@ def is_published(table: Mapping[str, Any]) -> bool:
     return FROM in table or not (endpoints and is_empty)
 
 
-def find_errors(
+def find_split_horizon_errors(
     table: Mapping[str, Any], providers: Sequence[str]
 ) -> Iterator[tuple[str | int, str]]:
     """Yield the key or endpoint index and the message of each error in per-provider tables."""
@@ -67,8 +67,8 @@ def find_errors(
     entries: list[tuple[str | int, object]] = [(key, table.get(key)) for key in ("fallback", FROM)]
     for i, item in enumerate(endpoints if isinstance(endpoints, list) else ()):
         entries.append((i, item.get(_published_key(item)) if isinstance(item, dict) else None))
-    for location, addresses in entries:
-        if not isinstance(addresses, dict):
+    for location, values_by_provider in entries:
+        if not isinstance(values_by_provider, dict):
             continue
         feature = "per-provider discovery sources" if location == FROM else "per-provider addresses"
         if not any(providers):
@@ -79,9 +79,9 @@ def find_errors(
                     "such as [provider.inside], and list this name's zone in its zones key"
                 ),
             )
-        elif not addresses:
+        elif not values_by_provider:
             yield location, f"expected {feature} ({', '.join(providers)}), found none"
-        for provider in addresses:
+        for provider in values_by_provider:
             if any(providers) and provider not in providers:
                 hint = typo_hint(provider, providers) or f"; expected {' or '.join(providers)}"
                 yield location, f"{provider[:80]!r} is not a provider of this load balancer{hint}"

@@ -36,7 +36,7 @@ from dnslb.config.syntax.flag_types import (
 )
 from dnslb.config.syntax.toml import FromFile
 from dnslb.config.syntax.value_parsing import Secret
-from dnslb.config.tables.http_options import HEADERS
+from dnslb.config.tables.http_options import HEADERS_KIND
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.discovered_names import NAMES_MAX, NAMESPACE_NAMES_MAX
 from dnslb.model.balancers.loadbalancer import (
@@ -61,7 +61,7 @@ def _zone(text: str) -> str:
         raise ValueError from None
 
 
-def _command(text: str) -> tuple[str, ...]:
+def _parse_command(text: str) -> tuple[str, ...]:
     arguments = tuple(shlex.split(text))
     if not arguments or not text.isprintable():
         raise ValueError
@@ -78,14 +78,14 @@ def _request_path(text: str) -> str:
 REQUEST_PATH: ValueKind[str] = ValueKind("PATH", "a URL path such as /health", _request_path)
 
 
-def _raw_text(text: str) -> str:
+def _parse_raw_text(text: str) -> str:
     if len(text) > TEXT_LENGTH_MAX:
         raise ValueError
     return text
 
 
 RAW_TEXT: ValueKind[str] = ValueKind(
-    "TEXT", f"a text of 1 to {TEXT_LENGTH_MAX} characters", _raw_text, keeps_whitespace=True
+    "TEXT", f"a text of 1 to {TEXT_LENGTH_MAX} characters", _parse_raw_text, keeps_whitespace=True
 )
 
 
@@ -139,7 +139,7 @@ class LbKey(Flag[T]):
         self, name: str, kind: ValueKind[T], meaning: str, shown_default: str = "", *, cname: Cname
     ) -> None:
         super().__init__(name, kind, None, meaning, shown_default)
-        self.cname = cname
+        self.cname_rule = cname
 
 
 class CheckKeys:
@@ -225,7 +225,7 @@ class RequestKeys:
     method = LbKey("method", choice(*METHODS), "the HTTP method of the check", cname=Cname.APPLIES)
     headers = LbKey[tuple[tuple[str, SourcedValue], ...]](
         "headers",
-        HEADERS,
+        HEADERS_KIND,
         "extra HTTP request headers; write secret values as `env:NAME` or `file:PATH`",
         "none",
         cname=Cname.APPLIES,
@@ -467,7 +467,7 @@ class NotifyKeys:
 
     command = Flag[Any](
         "command",
-        ValueKind("TEXT", "a command and its arguments", _command),
+        ValueKind("TEXT", "a command and its arguments", _parse_command),
         None,
         "the command to run when an alert fires or resolves",
     )
@@ -476,7 +476,7 @@ class NotifyKeys:
         "webhook-secret", SECRET, None, "the key that signs webhook requests (Standard Webhooks)"
     )
     webhook_headers = Flag[Any](
-        "webhook-headers", HEADERS, None, "extra HTTP headers for webhook requests"
+        "webhook-headers", HEADERS_KIND, None, "extra HTTP headers for webhook requests"
     )
     user = Flag[Any]("user", TEXT, None, "user name for HTTP Basic authentication at the webhook")
     password = Flag[Any](
@@ -572,7 +572,7 @@ _LB_KEY_GROUPS = (
 )
 LB_KEYS = cast("dict[str, LbKey[Any]]", flags_by_key(*_LB_KEY_GROUPS))
 FROM = "endpoints-from"
-KEYS = ("endpoints", FROM, *LB_KEYS)
+ALL_LB_KEYS = ("endpoints", FROM, *LB_KEYS)
 """All valid keys of a load balancer table."""
 DEFAULT_KEYS = {flag.key: flag for flag in (PolicyKeys.ttl, PolicyKeys.proxied)}
 """Load balancer keys whose default can be set at the top level of the file.
@@ -586,8 +586,8 @@ DISCOVER_KEYS = flags_by_key(DiscoverKeys)
 GUARD_KEYS = flags_by_key(GuardKeys)
 NOTIFY_KEYS = flags_by_key(NotifyKeys)
 OCTODNS_KEYS = flags_by_key(OctodnsKeys)
-_TABLES: dict[str, Iterable[str]] = {
-    'a table [lb."NAME"]': KEYS,
+_KEYS_BY_TABLE: dict[str, Iterable[str]] = {
+    'a table [lb."NAME"]': ALL_LB_KEYS,
     'a table [discover."DOMAIN"]': DISCOVER_KEYS,
     "[guard]": GUARD_KEYS,
     "[notify]": NOTIFY_KEYS,
@@ -607,18 +607,18 @@ def unknown_key_hint(key: str, known_keys: Iterable[str]) -> str:
     """
     if hint := steering_hint(key):
         return hint
-    for table, keys in _TABLES.items():
-        if key in keys:
+    for table, table_keys in _KEYS_BY_TABLE.items():
+        if key in table_keys:
             return f"; this key belongs in {table}{_DEFAULT_HINT if key in DEFAULT_KEYS else ''}"
     return typo_hint(key, known_keys) or (_NOTIFY_HINT if known_keys is NOTIFY_KEYS else "")
 
 
 def read_keys(
     table: Mapping[str, object],
-    keys: Mapping[str, Flag[Any]],
+    known_flags: Mapping[str, Flag[Any]],
     origin: FromFile,
     environ: Mapping[str, str],
-    findings: ProblemCollector,
+    problems: ProblemCollector,
     *,
     unknown_text: str = "unknown key",
 ) -> dict[str, Any]:
@@ -628,10 +628,10 @@ def read_keys(
     """
     settings = {}
     for key, raw_value in table.items():
-        if (flag := keys.get(key)) is None:
-            findings.error(origin.where(key), f"{unknown_text}{unknown_key_hint(key, keys)}")
+        if (flag := known_flags.get(key)) is None:
+            problems.error(origin.where(key), f"{unknown_text}{unknown_key_hint(key, known_flags)}")
             continue
-        reader = ValueReader(flag.kind, origin.child(key), findings, environ)
+        reader = ValueReader(flag.kind, origin.child(key), problems, environ)
         value = reader.read((raw_value,))
         if not reader.has_failed:
             settings[flag.field_name] = value

@@ -29,12 +29,12 @@ def compute_availability(
     for lb in _names_without_aliases(timelines):
         lb_timelines = [by_lb[lb] for by_lb in timelines if lb in by_lb]
         for id_ in _unique_keys(lb_timelines):
-            lines = [by_endpoint[id_] for by_endpoint in lb_timelines if id_ in by_endpoint]
-            transitions = lines[0] if len(lines) == 1 else merge_timelines(lines)
+            candidates = [by_endpoint[id_] for by_endpoint in lb_timelines if id_ in by_endpoint]
+            transitions = candidates[0] if len(candidates) == 1 else merge_timelines(candidates)
             withdrawal_times: Sequence[float] = ()
             if id_ and lb in withdrawals:
                 withdrawal_times = withdrawals[lb].get(Endpoint.from_id(id_).address, ())
-            yield _sum_timeline(lb, id_, transitions, sorted(withdrawal_times), until_wall)
+            yield _summarize_timeline(lb, id_, transitions, sorted(withdrawal_times), until_wall)
 
 
 def _names_without_aliases(seen: Sequence[Timelines]) -> list[str]:
@@ -44,13 +44,13 @@ def _names_without_aliases(seen: Sequence[Timelines]) -> list[str]:
     several providers share. Such an alias never has a known health state.
     """
     names = _unique_keys(seen)
-    spellings = Counter(map(plain_name, names))
+    spelling_counts = Counter(map(plain_name, names))
 
-    def was_known(lb: str) -> bool:
+    def had_known_state(lb: str) -> bool:
         transitions = (entry for lbs in seen for line in lbs.get(lb, {}).values() for entry in line)
         return any(state in ("up", "down") for _, state in transitions)
 
-    return [lb for lb in names if spellings[plain_name(lb)] == 1 or was_known(lb)]
+    return [lb for lb in names if spelling_counts[plain_name(lb)] == 1 or had_known_state(lb)]
 
 
 def _unique_keys(mappings: Iterable[Mapping[str, object]]) -> list[str]:
@@ -66,14 +66,14 @@ class _Segment(NamedTuple):
     state: VerdictState | None
 
 
-def merge_timelines(lines: Sequence[Sequence[StateTransition]]) -> list[StateTransition]:
+def merge_timelines(timelines: Sequence[Sequence[StateTransition]]) -> list[StateTransition]:
     """Merge the health timelines that several members recorded into one.
 
-    For each point in time, the state comes from the first timeline in ``lines`` that has a state
-    for it.
+    For each point in time, the state comes from the first timeline in ``timelines`` that has a
+    state for it.
     """
     segments: list[_Segment] = []
-    for segment in _segments(lines):
+    for segment in _iter_segments(timelines):
         if len(segments) > 1 and _is_spurious_transition(segments[-2], segments[-1], segment):
             segments.pop()
         elif not segments or segments[-1].state != segment.state:
@@ -81,31 +81,31 @@ def merge_timelines(lines: Sequence[Sequence[StateTransition]]) -> list[StateTra
     return [StateTransition(segment.start_wall, segment.state) for segment in segments]
 
 
-def _segments(lines: Sequence[Sequence[StateTransition]]) -> Iterator[_Segment]:
+def _iter_segments(lines: Sequence[Sequence[StateTransition]]) -> Iterator[_Segment]:
     states: list[VerdictState | None] = [None] * len(lines)
     transitions = ((wall, index, state) for index, line in enumerate(lines) for wall, state in line)
-    for wall, index, state in sorted(transitions, key=lambda entry: entry[0]):
+    for at_wall, index, state in sorted(transitions, key=lambda entry: entry[0]):
         states[index] = state
         known_indexes = [i for i, state in enumerate(states) if state in ("up", "down")]
         seen = known_indexes or [i for i, state in enumerate(states) if state is not None]
-        yield _Segment(wall, seen[0], states[seen[0]]) if seen else _Segment(wall, -1, None)
+        yield _Segment(at_wall, seen[0], states[seen[0]]) if seen else _Segment(at_wall, -1, None)
 
 
-def _is_spurious_transition(previous: _Segment, middle: _Segment, following: _Segment) -> bool:
+def _is_spurious_transition(prev: _Segment, middle: _Segment, next_segment: _Segment) -> bool:
     """Return whether the segment ``middle`` is only an artifact of merging several members'
     timelines.
 
     Members notice the same health transition at slightly different times, so the merged timeline
     can briefly switch to another state and back.
     """
-    is_short = following.start_wall - middle.start_wall < CLOCK_SKEW_S_MAX
-    is_same = previous.state == following.state
-    return is_short and is_same and len({previous.member, middle.member, following.member}) > 1
+    is_short = next_segment.start_wall - middle.start_wall < CLOCK_SKEW_S_MAX
+    is_revert = prev.state == next_segment.state
+    return is_short and is_revert and len({prev.member, middle.member, next_segment.member}) > 1
 
 
-def _sum_timeline(
+def _summarize_timeline(
     lb: str,
-    id_: str,
+    endpoint_id: str,
     transitions: Sequence[StateTransition],
     withdrawal_times: Sequence[float],
     until_wall: float,
@@ -114,17 +114,17 @@ def _sum_timeline(
 
     ``withdrawal_times`` lists when the endpoint's address was withdrawn from DNS, oldest first.
     """
-    stats = AvailabilityStats(lb, id_)
+    stats = AvailabilityStats(lb, endpoint_id)
     index = 0
-    for wall, state in (*transitions, StateTransition(until_wall, None)):
+    for at_wall, state in (*transitions, StateTransition(until_wall, None)):
         # Count a withdrawal that slightly precedes an outage as part of that outage. The leader may
         # have noticed the failure earlier than the member that recorded this timeline.
-        cutoff_wall = wall if stats.out_since is not None else wall - CLOCK_SKEW_S_MAX
+        cutoff_wall = at_wall if stats.outage_since is not None else at_wall - CLOCK_SKEW_S_MAX
         while index < len(withdrawal_times) and withdrawal_times[index] < cutoff_wall:
-            if stats.out_since is not None:
-                stats.withdrawals_s.append(max(0.0, withdrawal_times[index] - stats.out_since))
+            if stats.outage_since is not None:
+                stats.withdrawals_s.append(max(0.0, withdrawal_times[index] - stats.outage_since))
             index += 1
-        stats.record_transition(state, min(wall, until_wall))
+        stats.record_transition(state, min(at_wall, until_wall))
     return stats
 
 

@@ -21,7 +21,9 @@ async def load_recent_changes(
     ``received_changes`` holds the changes that the previous leader reported. Raises
     `HistoryUnavailable` if the journal cannot be read.
     """
-    result = await history.changes(now_wall - ENDED_DISPLAY_S, received=received_changes)
+    result = await history.query_changes(
+        now_wall - ENDED_DISPLAY_S, received_changes=received_changes
+    )
     return applied_in_last_hour(result.value, now_wall)
 
 
@@ -32,11 +34,11 @@ def applied_in_last_hour(changes: ChangeList, now_wall: float) -> ChangeList:
 
 
 def append_older_changes(
-    local_changes: Iterable[messages.Change], earlier: ChangeList
+    local_changes: Iterable[messages.Change], history: ChangeList
 ) -> Iterator[messages.Change]:
     """Yield this instance's changes, then those older changes that are not duplicates of them."""
-    known = set()
+    keys = set()
     for change in local_changes:
-        known.add((change["id"], change["created_at"]))
+        keys.add((change["id"], change["created_at"]))
         yield change
-    yield from (change for change in earlier if (change["id"], change["created_at"]) not in known)
+    yield from (change for change in history if (change["id"], change["created_at"]) not in keys)

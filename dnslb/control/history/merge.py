@@ -59,9 +59,9 @@ def merged_changes(members: Sequence[MemberChanges]) -> list[messages.Change]:
         writes = (change for peer in members if peer is not member for change in peer.own_changes)
         matched_ids: set[int] = set()
         for change in _drop_reported_by_writer(member.peer_changes, writes):
-            same_rrset = by_rrset.setdefault((change["name"], change["type"]), [])
-            if not _is_already_covered(same_rrset, change, matched_ids):
-                insort(same_rrset, change, key=_created_wall)
+            rrset_changes = by_rrset.setdefault((change["name"], change["type"]), [])
+            if not _is_already_covered(rrset_changes, change, matched_ids):
+                insort(rrset_changes, change, key=_created_wall)
                 changes.append(change)
                 matched_ids.add(id(change))
     return sorted(changes, key=_created_wall, reverse=True)
@@ -114,11 +114,11 @@ class MemberEvents(NamedTuple):
     events: Sequence[LogEntry]
     """The logged events, oldest first."""
 
-    def covers(self, wall: float) -> bool:
-        return any(start <= wall and (end is None or wall < end) for start, end in self.runs)
+    def was_running_at(self, at_wall: float) -> bool:
+        return any(start <= at_wall and (end is None or at_wall < end) for start, end in self.runs)
 
 
-def merged_events(local: MemberEvents, remote: Mapping[str, MemberEvents]) -> list[LogEntry]:
+def merged_events(local: MemberEvents, peer_events: Mapping[str, MemberEvents]) -> list[LogEntry]:
     """Merge the members' events into one list, oldest first.
 
     Events from other members get a ``member`` field with that member's name. An event that every
@@ -127,12 +127,12 @@ def merged_events(local: MemberEvents, remote: Mapping[str, MemberEvents]) -> li
     """
     events = [*local.events]
     prior_members = [local]
-    for name, member in remote.items():
+    for name, member in peer_events.items():
         events += (
             entry._replace(fields={**entry.fields, "member": name})
             for entry in member.events
             if entry.kind not in _DUPLICATED_KINDS
-            or not any(r.covers(entry.at_wall) for r in prior_members)
+            or not any(r.was_running_at(entry.at_wall) for r in prior_members)
         )
         prior_members.append(member)
     events.sort(key=lambda entry: entry.at_wall)

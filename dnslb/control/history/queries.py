@@ -97,61 +97,61 @@ class HistoryQueries:
             "" if best.led else responses.gap_warning("the leader's decision and its reasons"),
         )
 
-    async def changes(
+    async def query_changes(
         self,
         since_wall: float,
         live_changes: Sequence[ChangeView] = (),
-        received: Sequence[messages.Change] = (),
+        received_changes: Sequence[messages.Change] = (),
     ) -> HistoryResult[list[messages.Change]]:
         """Return the DNS changes since ``since_wall``, newest first.
 
         A change inferred from the replicated state is omitted if the member that wrote it responds.
-        ``live_changes`` holds recent changes that may not be in the journal yet. ``received`` holds
-        changes reported by a leader that may no longer be running.
+        ``live_changes`` holds recent changes that may not be in the journal yet.
+        ``received_changes`` holds changes reported by a leader that may no longer be running.
         """
         local_changes, kept_since = await self._query_journal(
             lambda a: (a.changes(since_wall), a.oldest_time())
         )
         recent = [change for change in reversed(live_changes) if change.ended_wall >= since_wall]
         responses = await self._query_members(f"{PREFIX}/changes", {"since": to_time(since_wall)})
-        remote_changes = [*responses.by_member.values(), *responses.received, [*received]]
+        remote_changes = [*responses.by_member.values(), *responses.received, [*received_changes]]
         changes = _all_changes([*reversed(local_changes), *recent], remote_changes)
         return HistoryResult(changes, responses.gap_warning("some reasons", since_wall, kept_since))
 
-    async def availability(
+    async def query_availability(
         self, since_wall: float, now_wall: float
     ) -> HistoryResult[list[messages.Availability]]:
         """Return the availability of each load balancer, followed by that of its endpoints."""
-        local = await self._query_journal(
+        journal = await self._query_journal(
             lambda a: (a.timelines(since_wall), a.changes(since_wall), a.oldest_time())
         )
         parameters = {"since": to_time(since_wall)}
         responses = await self._query_members(f"{PREFIX}/availability", parameters)
         remote_replies = responses.by_member.values()
 
-        def aggregate() -> list[messages.Availability]:
-            timelines = [local[0], *(reply["timelines"] for reply in remote_replies)]
-            changes = _all_changes(local[1][::-1], (reply["changes"] for reply in remote_replies))
+        def build_rows() -> list[messages.Availability]:
+            timelines = [journal[0], *(reply["timelines"] for reply in remote_replies)]
+            changes = _all_changes(journal[1][::-1], (reply["changes"] for reply in remote_replies))
             return [
                 serializers.availability_message(stats)
                 for stats in compute_availability(timelines, changes, now_wall)
             ]
 
-        rows = await trio.to_thread.run_sync(aggregate, abandon_on_cancel=True)
-        warning = responses.gap_warning("some outages and withdrawal times", since_wall, local[2])
+        rows = await trio.to_thread.run_sync(build_rows, abandon_on_cancel=True)
+        warning = responses.gap_warning("some outages and withdrawal times", since_wall, journal[2])
         return HistoryResult(rows, warning)
 
-    async def events(
+    async def query_events(
         self, since_wall: float, live_events: Sequence[LogEntry]
     ) -> HistoryResult[list[LogEntry]]:
         """Return the events since ``since_wall``, oldest first.
 
         ``live_events`` is the in-memory event log, whose entries may not be in the journal yet.
         """
-        known_wall = live_events[0].at_wall if live_events else math.inf
+        first_live_wall = live_events[0].at_wall if live_events else math.inf
         local_events, oldest_wall = await self._query_journal(
             lambda archive: (
-                _read_member_events(archive, since_wall, known_wall),
+                _read_member_events(archive, since_wall, first_live_wall),
                 archive.oldest_time(),
             )
         )
@@ -159,14 +159,14 @@ class HistoryQueries:
         local_events = local_events._replace(events=[*local_events.events, *recent_events])
         responses = await self._query_members(f"{PREFIX}/events", {"since": to_time(since_wall)})
 
-        def merge() -> list[LogEntry]:
+        def merge_events() -> list[LogEntry]:
             remote_events = {
                 name: MemberEvents(reply["runs"], [LogEntry(*entry) for entry in reply["events"]])
                 for name, reply in responses.by_member.items()
             }
             return merged_events(local_events, remote_events)[-EVENTS_MAX:]
 
-        events = await trio.to_thread.run_sync(merge, abandon_on_cancel=True)
+        events = await trio.to_thread.run_sync(merge_events, abandon_on_cancel=True)
         return HistoryResult(events, responses.gap_warning("some events", since_wall, oldest_wall))
 
     async def serve_peer_query(
@@ -180,7 +180,7 @@ class HistoryQueries:
         """
         wall = from_time(parameters.get("at") or parameters.get("since", ""))
 
-        def reply(archive: Archive) -> bytes:
+        def build_reply(archive: Archive) -> bytes:
             if math.isinf(oldest_wall := archive.oldest_time()):
                 return b""
             segments = path.split("/")[2:]
@@ -190,7 +190,7 @@ class HistoryQueries:
             return zlib.compress(serializers.to_json(message))
 
         try:
-            return await self._query_journal(reply)
+            return await self._query_journal(build_reply)
         except HistoryUnavailable:
             return b""
 
@@ -204,7 +204,7 @@ class HistoryQueries:
 
     async def _query_members(self, path: str, parameters: Mapping[str, str]) -> _MemberResponses:
         """Send a history query to the other members and decode their responses."""
-        payloads, unreachable = await self._send_query(path, parameters)
+        payloads, errors_by_member = await self._send_query(path, parameters)
 
         def decode_responses() -> _MemberResponses:
             by_member: dict[str, Any] = {}
@@ -215,7 +215,7 @@ class HistoryQueries:
                     reply = _decompress_json(data) if data else None
                 # A leader that runs an older release responds in another format.
                 except (zlib.error, ValueError):
-                    unreachable[name] = (
+                    errors_by_member[name] = (
                         "unreadable response; it may be running a different dnslb version"
                     )
                     continue
@@ -223,7 +223,7 @@ class HistoryQueries:
                     by_member[name] = reply["told"]
                     received_changes.append(reply.get("heard", []))  # Older releases omit this key.
                     oldest_wall = min(oldest_wall, reply["kept_since"])
-            return _MemberResponses(by_member, unreachable, oldest_wall, received_changes)
+            return _MemberResponses(by_member, errors_by_member, oldest_wall, received_changes)
 
         return await trio.to_thread.run_sync(decode_responses, abandon_on_cancel=True)
 
@@ -248,13 +248,13 @@ class _MemberResponses(NamedTuple):
         ``subject`` names the data that only an unreachable member may have. ``since_wall`` is the
         start of the requested period, and ``oldest_wall`` the start of the local journal.
         """
-        sentences = []
+        warnings = []
         if since_wall < (start_wall := min(oldest_wall, self.kept_since)) < math.inf:
-            sentences.append(f"the journal has no data before {to_time(start_wall)}")
+            warnings.append(f"the journal has no data before {to_time(start_wall)}")
         if self.unreachable:
             members = ", ".join(f"{name} ({err})" for name, err in sorted(self.unreachable.items()))
-            sentences.append(f"could not query {members}, so {subject} may be missing")
-        return "; ".join(sentences)
+            warnings.append(f"could not query {members}, so {subject} may be missing")
+        return "; ".join(warnings)
 
 
 class _MemberExplanation(NamedTuple):
@@ -265,17 +265,17 @@ class _MemberExplanation(NamedTuple):
     """Whether the member that gave this explanation was the leader at the time in question."""
 
 
-def _run_local_query(archive: Archive, segments: Sequence[str], wall: float) -> object:
+def _run_local_query(archive: Archive, segments: Sequence[str], query_wall: float) -> object:
     match segments:
         case ["why", name]:
-            return _explain_from_journal(archive, name, wall)._asdict()
+            return _explain_from_journal(archive, name, query_wall)._asdict()
         case ["changes"]:
-            return _own_changes(archive.changes(wall))
+            return _latest_change_messages(archive.changes(query_wall))
         case ["availability"]:
-            changes = _own_changes(archive.changes(wall))
-            return {"timelines": archive.timelines(wall), "changes": changes}
+            changes = _latest_change_messages(archive.changes(query_wall))
+            return {"timelines": archive.timelines(query_wall), "changes": changes}
         case ["events"]:
-            return _read_member_events(archive, wall)._asdict()
+            return _read_member_events(archive, query_wall)._asdict()
         case _:
             raise HistoryUnavailable(f"unknown history query {'/'.join(segments)}")
 
@@ -303,8 +303,8 @@ def _read_member_events(
     return MemberEvents(archive.runs(since_wall), [*deque(events, maxlen=EVENTS_MAX)])
 
 
-def _own_changes(oldest_first: Iterable[ChangeView]) -> list[messages.Change]:
-    by_identity = {(change.id, change.created_wall): change for change in oldest_first}
+def _latest_change_messages(changes: Iterable[ChangeView]) -> list[messages.Change]:
+    by_identity = {(change.id, change.created_wall): change for change in changes}
     return [serializers.change_message(c) for c in by_identity.values() if c.state != "superseded"]
 
 
@@ -314,7 +314,7 @@ def _all_changes(
     """Merge local changes (oldest first) with those of other members; return them newest first."""
     members: list[MemberChanges] = []
     seen_keys: set[tuple[str, str]] = set()
-    for reply in (_own_changes(local_changes), *remote_changes):
+    for reply in (_latest_change_messages(local_changes), *remote_changes):
         own_writes: list[messages.Change] = []
         for change in reply:
             identity = change["id"], change["created_at"]

@@ -45,20 +45,20 @@ def root_cause_counts(alerts: Sequence[StatusAlert]) -> dict[tuple[str, str, str
     new page.
     """
     urgent_alerts = [alert for alert in alerts if alert.severity != "info"]
-    causes = {alert.subject for alert in urgent_alerts if alert.part_of is None}
+    root_cause_subjects = {alert.subject for alert in urgent_alerts if alert.part_of is None}
     groups: dict[tuple[str, str], list[StatusAlert]] = {}
     for alert in urgent_alerts:
-        if alert.part_of not in causes:
+        if alert.part_of not in root_cause_subjects:
             groups.setdefault((alert.kind, alert.severity), []).append(alert)
     counts = {}
     for (kind, severity), group in groups.items():
-        subject = _subject(group[0]) or "dnslb"
+        subject = _alert_subject(group[0]) or "dnslb"
         count = sum((alert.facts or NO_FACTS).omitted_count or 1 for alert in group)
         counts[kind, severity, alert_title(kind, severity), subject] = count
     return counts
 
 
-def _subject(alert: StatusAlert) -> str:
+def _alert_subject(alert: StatusAlert) -> str:
     facts = alert.facts or NO_FACTS
     if alert.kind == Kind.OUTAGE:
         return outage_subject(alert.subject, alert.severity, facts.names)

@@ -36,7 +36,7 @@ class _StatusUpdate(NamedTuple):
 
     views: Views
     applied_changes: Sequence[ChangeView]
-    mono: float
+    at_mono: float
 
 
 @dataclass(slots=True)
@@ -46,16 +46,16 @@ class EndpointTotals:
     stats: AvailabilityStats
     withdrawal_count: int = 0
     """How many times the endpoint's address was withdrawn from DNS while the endpoint was down."""
-    withdrawal_s: float = 0.0
+    withdrawal_delay_sum_s: float = 0.0
     """The seconds from the endpoint's failure until its address was withdrawn, summed over all
     withdrawals.
     """
 
-    def record_state(self, state: VerdictState | None, mono: float) -> None:
-        self.stats.record_transition(state, max(mono, self.stats.since))
+    def record_state(self, state: VerdictState | None, at_mono: float) -> None:
+        self.stats.record_transition(state, max(at_mono, self.stats.state_since_wall))
 
 
-class EndpointTally:
+class AvailabilityTracker:
     """Accumulates per-endpoint availability metrics from successive statuses.
 
     ``is_enabled`` turns them on or off; None turns them on for up to `ENDPOINTS_MAX` endpoints.
@@ -64,7 +64,7 @@ class EndpointTally:
     def __init__(self, is_enabled: bool | None = None) -> None:
         self._is_enabled = is_enabled
         self._queue: deque[_StatusUpdate] = deque(maxlen=QUEUED_UPDATES_MAX)
-        self._not_empty = trio.Event()
+        self._update_queued = trio.Event()
         self._latest_views: Views = {}
         self._views: Views = {}
         self._totals_by_balancer: dict[str, dict[tuple[str, str], EndpointTotals]] = {}
@@ -77,38 +77,38 @@ class EndpointTally:
         totals = accumulate(view.total for view in views.values())
         return all(total <= ENDPOINTS_MAX for total in totals)
 
-    def put(self, views: Views, applied_changes: Sequence[ChangeView], mono: float) -> None:
+    def enqueue(self, views: Views, applied_changes: Sequence[ChangeView], at_mono: float) -> None:
         """Queue a status update without blocking."""
         old_views, self._latest_views = self._latest_views, views
         if self._is_enabled is not False and (views is not old_views or applied_changes):
-            self._queue.append(_StatusUpdate(views, applied_changes, mono))
-            self._not_empty.set()
+            self._queue.append(_StatusUpdate(views, applied_changes, at_mono))
+            self._update_queued.set()
 
     async def run(self) -> None:
         """Process queued status updates until cancelled."""
         while True:
             while self._queue:
-                await self._add(self._queue.popleft())
-            self._not_empty = trio.Event()
-            await self._not_empty.wait()
+                await self._apply_update(self._queue.popleft())
+            self._update_queued = trio.Event()
+            await self._update_queued.wait()
 
-    async def _add(self, update: _StatusUpdate) -> None:
-        before, self._views = self._views, update.views if self.is_enabled_for(update.views) else {}
-        if self._views is not before:
-            for name in before.keys() - self._views.keys():
+    async def _apply_update(self, update: _StatusUpdate) -> None:
+        prev, self._views = self._views, update.views if self.is_enabled_for(update.views) else {}
+        if self._views is not prev:
+            for name in prev.keys() - self._views.keys():
                 del self._totals_by_balancer[name]
-            for view in changed_views(self._views, before):
-                self._update_states(view, update.mono)
+            for view in changed_views(self._views, prev):
+                self._update_states(view, update.at_mono)
                 await trio.lowlevel.checkpoint()
         for change in update.applied_changes:
-            self._record_withdrawals(change, update.mono)
+            self._record_withdrawals(change, update.at_mono)
         await trio.lowlevel.checkpoint()
 
-    def _update_states(self, view: LoadBalancerView, mono: float) -> None:
+    def _update_states(self, view: LoadBalancerView, at_mono: float) -> None:
         old_totals = self._totals_by_balancer.get(view.name, {})
         if view.frozen is not None:  # a frozen load balancer lists no endpoints
             for totals in old_totals.values():
-                totals.record_state("unknown", mono)
+                totals.record_state("unknown", at_mono)
             self._totals_by_balancer[view.name] = old_totals
             return
         new_totals = self._totals_by_balancer[view.name] = {}
@@ -116,23 +116,23 @@ class EndpointTally:
             key = endpoint_view.endpoint.label, endpoint_view.endpoint.address
             totals = old_totals.get(key) or EndpointTotals(AvailabilityStats(view.name))
             if totals.stats.state != endpoint_view.verdict.state:
-                totals.record_state(endpoint_view.verdict.state, mono)
+                totals.record_state(endpoint_view.verdict.state, at_mono)
             new_totals[key] = totals
 
-    def _record_withdrawals(self, change: ChangeView, mono: float) -> None:
-        removals = {*change.before} - {*change.after} if change.cause == "health" else ()
+    def _record_withdrawals(self, change: ChangeView, at_mono: float) -> None:
+        removed_addresses = {*change.before} - {*change.after} if change.cause == "health" else ()
         for (_, address), totals in (
-            self._totals_by_balancer.get(change.key.name, {}).items() if removals else ()
+            self._totals_by_balancer.get(change.key.name, {}).items() if removed_addresses else ()
         ):
-            if address in removals and totals.stats.out_since is not None:
+            if address in removed_addresses and totals.stats.outage_since is not None:
                 totals.withdrawal_count += 1
-                totals.withdrawal_s += max(0.0, mono - totals.stats.out_since)
+                totals.withdrawal_delay_sum_s += max(0.0, at_mono - totals.stats.outage_since)
 
-    def totals(self, mono: float) -> Iterator[tuple[tuple[str, str, str], EndpointTotals]]:
-        """Yield each endpoint's totals up to ``mono``, keyed by load balancer, endpoint and
+    def totals(self, now_mono: float) -> Iterator[tuple[tuple[str, str, str], EndpointTotals]]:
+        """Yield each endpoint's totals up to ``now_mono``, keyed by load balancer, endpoint and
         address.
         """
-        for lb, endpoints in self._totals_by_balancer.items():
-            for (endpoint, address), totals in endpoints.items():
-                totals.record_state(totals.stats.state, mono)
+        for lb, totals_by_endpoint in self._totals_by_balancer.items():
+            for (endpoint, address), totals in totals_by_endpoint.items():
+                totals.record_state(totals.stats.state, now_mono)
                 yield (lb, endpoint, address), totals

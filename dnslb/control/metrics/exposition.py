@@ -16,7 +16,7 @@ from typing import Literal
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 LINES_MAX = 1000
-Kind = Literal["counter", "gauge"]
+MetricType = Literal["counter", "gauge"]
 _NAME = re.compile(r"[a-zA-Z_:][a-zA-Z0-9_:]*")
 _LABEL_ESCAPES = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n"})
 _HELP_ESCAPES = str.maketrans({"\\": r"\\", "\n": r"\n"})
@@ -30,14 +30,14 @@ class Family:
     """
 
     name: str
-    kind: Kind
+    kind: MetricType
     help: str
-    labels: tuple[str, ...] = ()
+    label_names: tuple[str, ...] = ()
     samples: Mapping[tuple[str, ...], float] = field(default_factory=dict)
     """The value for each tuple of label values; the key is () for a metric without labels."""
 
     def __post_init__(self) -> None:
-        for name in (self.name, *self.labels):
+        for name in (self.name, *self.label_names):
             if not _NAME.fullmatch(name):
                 raise ValueError(f"invalid metric or label name {name!r}")
 
@@ -46,7 +46,7 @@ class Family:
         yield _metric_header(self.name, self.kind, self.help)
         lines: list[str] = []
         for values, value in self.samples.items():
-            lines.append(f"{self.name}{_labels(self.labels, values)} {format_number(value)}\n")
+            lines.append(f"{self.name}{_labels(self.label_names, values)} {format_number(value)}\n")
             if len(lines) >= LINES_MAX:
                 yield "".join(lines)
                 lines.clear()
@@ -59,25 +59,25 @@ class Family:
 class Histogram:
     """A mutable Prometheus histogram with a single owner.
 
-    ``bounds`` are the buckets' upper bounds in ascending order; the +Inf bucket is implied.
+    ``bucket_bounds`` are the buckets' upper bounds in ascending order; the +Inf bucket is implied.
     """
 
-    def __init__(self, name: str, help_: str, bounds: tuple[float, ...]) -> None:
-        if not _NAME.fullmatch(name) or list(bounds) != sorted(set(bounds)):
-            raise ValueError(f"invalid histogram {name!r} with bounds {bounds}")
+    def __init__(self, name: str, help_: str, bucket_bounds: tuple[float, ...]) -> None:
+        if not _NAME.fullmatch(name) or list(bucket_bounds) != sorted(set(bucket_bounds)):
+            raise ValueError(f"invalid histogram {name!r} with bounds {bucket_bounds}")
         self.name = name
         self._help = help_
-        self._bounds = bounds
-        self._counts = [0] * (len(bounds) + 1)
+        self._bucket_bounds = bucket_bounds
+        self._bucket_counts = [0] * (len(bucket_bounds) + 1)
         self._sum = 0.0
 
     @property
     def count(self) -> int:
-        return sum(self._counts)
+        return sum(self._bucket_counts)
 
     def observe(self, value: float) -> None:
         """Record one observation, in the unit of the metric."""
-        self._counts[bisect_left(self._bounds, value)] += 1
+        self._bucket_counts[bisect_left(self._bucket_bounds, value)] += 1
         self._sum += value
 
     def pieces(self) -> Iterator[str]:
@@ -86,7 +86,7 @@ class Histogram:
     def text(self) -> str:
         lines = [_metric_header(self.name, "histogram", self._help)]
         total = 0
-        for bound, count in zip((*self._bounds, math.inf), self._counts, strict=True):
+        for bound, count in zip((*self._bucket_bounds, math.inf), self._bucket_counts, strict=True):
             total += count
             lines.append(f'{self.name}_bucket{{le="{format_number(bound)}"}} {total}\n')
         lines.append(f"{self.name}_sum {format_number(self._sum)}\n{self.name}_count {total}\n")

@@ -17,8 +17,8 @@ from typing import Any, Generic, NamedTuple, TypeVar
 
 from dnslb.control.metrics import process
 from dnslb.control.metrics.alerts import INCIDENT_LABELS, incident_series, root_cause_counts
-from dnslb.control.metrics.endpoint_availability import EndpointTally, EndpointTotals
-from dnslb.control.metrics.exposition import Family, Histogram, Kind
+from dnslb.control.metrics.endpoint_availability import AvailabilityTracker, EndpointTotals
+from dnslb.control.metrics.exposition import Family, Histogram, MetricType
 from dnslb.control.metrics.servers import SERVERS_MAX, unavailable_servers
 from dnslb.model.current_time import Now
 from dnslb.model.election.cluster import ClusterView
@@ -36,14 +36,14 @@ from dnslb.model.views.status import (
     ZoneView,
 )
 from dnslb.model.votes.health import VOTE_STATES
-from dnslb.net.system.log_queue import dropped_log_lines
+from dnslb.net.system.log_queue import dropped_log_line_count
 
 SYNC_MS_BOUNDS = tuple(20.0 * 2**k for k in range(10))
 """The bucket bounds of the Go program's histograms, in milliseconds."""
 SECONDS_BOUNDS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0)
 
 
-def _histogram(name: str, text: str, bounds: tuple[float, ...]) -> Histogram:
+def _histogram_field(name: str, text: str, bounds: tuple[float, ...]) -> Histogram:
     """Declare a dataclass field that starts as an empty histogram."""
     return field(default_factory=lambda: Histogram(name, text, bounds))
 
@@ -69,41 +69,41 @@ class Counters:
     """The number of failed etcd reads and writes."""
     kubernetes_errors: int = 0
     """The number of failed Kubernetes API reads and writes."""
-    faults: int = 0
+    exception_count: int = 0
     """The number of unexpected exceptions."""
-    stalled_s_max: float = 0.0
+    longest_stall_s: float = 0.0
     """The duration of the longest event loop stall."""
     reloads: int = 0
     reloads_refused: int = 0
     checks: Callable[[], CheckCounters] = CheckCounters
     """Returns the current counters of the built-in health checks."""
-    incidents: Callable[[], Iterable[tuple[str, Incident]]] = tuple
+    get_incidents: Callable[[], Iterable[tuple[str, Incident]]] = tuple
     """Returns the open incidents, each with its scope."""
     refused_clients: Counter[tuple[str, str]] = field(default_factory=Counter)
     """The number of rejected clients, by listener and reason."""
-    endpoints: EndpointTally = field(default_factory=EndpointTally)
+    endpoint_tracker: AvailabilityTracker = field(default_factory=AvailabilityTracker)
     """The availability of each endpoint."""
-    dns_sync_ms: Histogram = _histogram(
+    dns_sync_ms: Histogram = _histogram_field(
         "dnscontroller_dns_sync_time",
         "Duration of writes to the DNS provider, in ms.",
         SYNC_MS_BOUNDS,
     )
-    etcd_sync_ms: Histogram = _histogram(
+    etcd_sync_ms: Histogram = _histogram_field(
         "etcdcontroller_etcd_sync_time",
         "Time taken to read agent reports from etcd, in ms.",
         SYNC_MS_BOUNDS,
     )
-    etcd_monitor_sync_ms: Histogram = _histogram(
+    etcd_monitor_sync_ms: Histogram = _histogram_field(
         "etcdcontroller_etcd_monitor_sync_time",
         "Duration of writes of the health check list to etcd, in ms.",
         SYNC_MS_BOUNDS,
     )
-    decided_to_applied_s: Histogram = _histogram(
+    decided_to_applied_s: Histogram = _histogram_field(
         "dnslb_decision_to_applied_seconds",
         "Time from dnslb deciding on a DNS change until the provider accepts it.",
         SECONDS_BOUNDS,
     )
-    applied_to_published_s: Histogram = _histogram(
+    applied_to_published_s: Histogram = _histogram_field(
         "dnslb_applied_to_published_seconds",
         "Time from the provider accepting a change until all name servers serve it.",
         SECONDS_BOUNDS,
@@ -113,12 +113,12 @@ class Counters:
         """Count a failed etcd read or write."""
         self.etcd_errors += 1
 
-    def count_stall(self, stalled_s: float) -> None:
+    def record_stall(self, stalled_s: float) -> None:
         """Record the duration of an event loop stall.
 
         The controller counts the number of stalls.
         """
-        self.stalled_s_max = max(self.stalled_s_max, stalled_s)
+        self.longest_stall_s = max(self.longest_stall_s, stalled_s)
 
 
 LB_STATES: tuple[LoadBalancerState, ...] = ("healthy", "degraded", "down", "unknown")
@@ -172,17 +172,17 @@ class _Scrape(_ProcessScrape):
         return self.status.zones.values()
 
     @cached_property
-    def endpoints(self) -> Mapping[tuple[str, str, str], EndpointTotals] | None:
+    def totals(self) -> Mapping[tuple[str, str, str], EndpointTotals] | None:
         """The totals of each endpoint, or None if per-endpoint metrics are off."""
-        tally = self.counters.endpoints
+        tally = self.counters.endpoint_tracker
         is_enabled = tally.is_enabled_for(self.status.loadbalancers)
         return dict(tally.totals(self.now.mono)) if is_enabled else None
 
-    def total(self, *names: str) -> float:
+    def sum_counters(self, *names: str) -> float:
         return counter_total(self.status.counters, *names)
 
 
-_Value = float | Mapping[Any, float] | None
+_MetricValue = float | Mapping[Any, float] | None
 S_contra = TypeVar("S_contra", bound=_ProcessScrape, contravariant=True)
 
 
@@ -191,50 +191,50 @@ class _Metric(Generic[S_contra]):
     """The definition of a counter or gauge."""
 
     name: str
-    kind: Kind
-    labels: tuple[str, ...]
+    kind: MetricType
+    label_names: tuple[str, ...]
     help: str
-    read: Callable[[S_contra], _Value]
+    read_value: Callable[[S_contra], _MetricValue]
     """Returns the value, a mapping from label values to values, or None to omit the metric."""
 
-    def family(self, scrape: S_contra) -> Family | None:
-        value = self.read(scrape)
+    def collect_family(self, scrape: S_contra) -> Family | None:
+        value = self.read_value(scrape)
         if value is None:
             return None
         if not isinstance(value, Mapping):
             return Family(self.name, self.kind, self.help, (), {(): float(value)})
         samples = {(key,) if isinstance(key, str) else key: v for key, v in value.items()}
-        return Family(self.name, self.kind, self.help, self.labels, samples)
+        return Family(self.name, self.kind, self.help, self.label_names, samples)
 
 
 def _gauge(
-    name: str, text: str, read: Callable[[S_contra], _Value], by: tuple[str, ...] = ()
+    name: str, text: str, getter: Callable[[S_contra], _MetricValue], labels: tuple[str, ...] = ()
 ) -> _Metric[S_contra]:
-    return _Metric(name, "gauge", by, text, read)
+    return _Metric(name, "gauge", labels, text, getter)
 
 
 def _counter(
-    name: str, text: str, read: Callable[[S_contra], _Value], by: tuple[str, ...] = ()
+    name: str, text: str, getter: Callable[[S_contra], _MetricValue], labels: tuple[str, ...] = ()
 ) -> _Metric[S_contra]:
-    return _Metric(name, "counter", by, text, read)
+    return _Metric(name, "counter", labels, text, getter)
 
 
-def families(
+def collect_metrics(
     status: Status, cluster: ClusterView, counters: Counters, build: BuildInfo, now: Now
 ) -> Iterator[Family | Histogram]:
     """Yield the current values of all daemon metrics, in the order in which they are defined."""
     scrape = _Scrape(counters, build.start_time.wall, status, cluster, build, now)
     for metric in _METRICS:
-        family = metric.family(scrape) if isinstance(metric, _Metric) else metric(scrape)
+        family = metric.collect_family(scrape) if isinstance(metric, _Metric) else metric(scrape)
         if family is not None:
             yield family
 
 
-def agent_families(counters: Counters, started_wall: float) -> Iterator[Family]:
+def agent_metrics(counters: Counters, started_wall: float) -> Iterator[Family]:
     """Yield the current values of a standalone agent's metrics."""
     scrape = _ProcessScrape(counters, started_wall)
-    for metric in (*_PROCESS, *_CHECKS):
-        if (family := metric.family(scrape)) is not None:
+    for metric in (*_PROCESS_METRICS, *_CHECK_METRICS):
+        if (family := metric.collect_family(scrape)) is not None:
             yield family
 
 
@@ -250,21 +250,21 @@ def counter_total(counters: Mapping[str, float], *names: str) -> float:
 
 
 def _total_errors(s: _Scrape) -> float:
-    own_errors = s.counters.etcd_errors + s.counters.kubernetes_errors + s.counters.faults
-    return s.total(*DNS_ERRORS, *ERROR_COUNTER_NAMES) + own_errors
+    own_errors = s.counters.etcd_errors + s.counters.kubernetes_errors + s.counters.exception_count
+    return s.sum_counters(*DNS_ERRORS, *ERROR_COUNTER_NAMES) + own_errors
 
 
-def _votes(scrape: _Scrape) -> dict[tuple[str, ...], float]:
+def _vote_counts(scrape: _Scrape) -> dict[tuple[str, ...], float]:
     return {
-        (agent.name, vote): agent.report.votes.count(byte)
+        (agent.name, vote): agent.report.votes.count(vote_code)
         for agent in scrape.agents
         if agent.fresh and agent.report is not None
-        for byte, vote in enumerate(VOTE_STATES)
+        for vote_code, vote in enumerate(VOTE_STATES)
     }
 
 
 def _endpoints_up(scrape: _Scrape) -> dict[tuple[str, ...], float] | None:
-    if scrape.endpoints is None:
+    if scrape.totals is None:
         return None
     return {
         (lb.name, view.endpoint.label, view.endpoint.address): view.verdict.state == "up"
@@ -278,7 +278,7 @@ def _per_endpoint(
     read: Callable[[EndpointTotals], float],
 ) -> Callable[[_Scrape], Mapping[tuple[str, ...], float] | None]:
     def by_endpoint(s: _Scrape) -> dict[tuple[str, ...], float] | None:
-        return None if s.endpoints is None else {k: read(sums) for k, sums in s.endpoints.items()}
+        return None if s.totals is None else {k: read(sums) for k, sums in s.totals.items()}
 
     return by_endpoint
 
@@ -293,13 +293,13 @@ def _alerts_without_outages(status: Status) -> Iterator[StatusAlert]:
     return (alert for alert in status.attention if alert.kind != OUTAGE)
 
 
-def _count(values: Iterator[str], labels: Sequence[str]) -> dict[str, float]:
+def _tally(values: Iterator[str], labels: Sequence[str]) -> dict[str, float]:
     """Count how often each of ``labels`` occurs in ``values``, including zero counts."""
     counts = Counter(values)
     return {label: counts[label] for label in labels}
 
 
-def _lease_held(scrape: _Scrape) -> bool:
+def _is_lease_held(scrape: _Scrape) -> bool:
     return scrape.status.lease is not None and scrape.status.lease.is_valid_at(scrape.now.boot)
 
 
@@ -321,9 +321,9 @@ def _build_labels(scrape: _Scrape) -> dict[tuple[str, ...], float]:
     return {(build.version, build.election, build.provider, build.instance_id): 1.0}
 
 
-_PROCESS: tuple[_Metric[_ProcessScrape], ...] = (
+_PROCESS_METRICS: tuple[_Metric[_ProcessScrape], ...] = (
     _counter("process_cpu_seconds_total", "CPU time of this process.", lambda s: process.cpu_s()),
-    _gauge("process_open_fds", "Open file descriptors.", lambda s: process.open_files()),
+    _gauge("process_open_fds", "Open file descriptors.", lambda s: process.open_file_count()),
     _gauge(
         "process_max_fds", "Maximum number of open file descriptors.", lambda s: process.files_max()
     ),
@@ -346,10 +346,10 @@ _PROCESS: tuple[_Metric[_ProcessScrape], ...] = (
     _counter(
         "dnslb_log_lines_dropped_total",
         "Log lines dropped because standard error was not writable.",
-        lambda s: dropped_log_lines(),
+        lambda s: dropped_log_line_count(),
     ),
 )
-_CHECKS: tuple[_Metric[_ProcessScrape], ...] = (
+_CHECK_METRICS: tuple[_Metric[_ProcessScrape], ...] = (
     _gauge(
         "dnslb_held_connections",
         "Idle connections that the built-in agent keeps open to endpoints, to detect failures "
@@ -373,18 +373,18 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     _counter(
         "dnscontroller_errors_dns",
         "Failed reads and writes at the provider.",
-        lambda s: s.total(*DNS_ERRORS),
+        lambda s: s.sum_counters(*DNS_ERRORS),
     ),
     _counter(
         "dnscontroller_lb_updates_total",
         "Number of times that a load balancer's set of healthy endpoints changed.",
-        lambda s: s.total("living_changes"),
+        lambda s: s.sum_counters("living_changes"),
     ),
     _counter(
         "dnscontroller_zone_updates_by_name",
         "DNS updates written to the provider, by zone.",
         lambda s: by_label(s.status.counters, "writes"),
-        by=("zone",),
+        labels=("zone",),
     ),
     lambda s: s.counters.dns_sync_ms,
     _counter(
@@ -411,93 +411,93 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
         lambda s: {
             a.name: max(s.now.mono - a.seen_mono, 0.0) for a in s.agents if a.seen_mono is not None
         },
-        by=("agent",),
+        labels=("agent",),
     ),
     _gauge(
         "etcdcontroller_agent_healthy_endpoints",
         "Health checks that pass in the agent's latest report; 0 if that report has expired.",
         lambda s: {a.name: a.healthy if a.fresh else 0 for a in s.agents},
-        by=("agent",),
+        labels=("agent",),
     ),
     _gauge(
         "etcdcontroller_lb_total_endpoints",
         "Configured endpoints.",
         lambda s: {lb.name: lb.total for lb in s.lbs},
-        by=("lb",),
+        labels=("lb",),
     ),
     _gauge(
         "etcdcontroller_lb_healthy_endpoints",
         "Endpoints that count as healthy, after overrides.",
         lambda s: {lb.name: lb.living for lb in s.lbs},
-        by=("lb",),
+        labels=("lb",),
     ),
     _gauge(
         "etcdcontroller_lb_unhealthy_endpoints",
         "Endpoints that count as unhealthy, drained or unknown.",
         lambda s: {lb.name: lb.total - lb.living for lb in s.lbs},
-        by=("lb",),
+        labels=("lb",),
     ),
-    *_PROCESS,
+    *_PROCESS_METRICS,
     _gauge(
         "dnslb_loadbalancers",
         "Load balancers by state.",
-        lambda s: _count((lb.state for lb in s.lbs), LB_STATES),
-        by=("state",),
+        lambda s: _tally((lb.state for lb in s.lbs), LB_STATES),
+        labels=("state",),
     ),
     _gauge(
         "dnslb_lb_dead_endpoints",
         "Endpoints that the agents report as down, not counting those drained or forced down.",
         lambda s: {lb.name: lb.down_count for lb in s.lbs},
-        by=("lb",),
+        labels=("lb",),
     ),
     _gauge(
         "dnslb_server_unavailable",
         f"1 for each of up to {SERVERS_MAX} servers whose state is down, drain or force-down.",
         lambda s: unavailable_servers(s.status),
-        by=("server", "state"),
+        labels=("server", "state"),
     ),
     _gauge(
         "dnslb_endpoint_up",
         "1 if a majority of agents reports the endpoint as up, 0 if a majority reports it as down.",
         _endpoints_up,
-        by=_ENDPOINT,
+        labels=_ENDPOINT,
     ),
     _counter(
         "dnslb_endpoint_down_seconds_total",
         "Total time for which the endpoint was down.",
         _per_endpoint(lambda totals: totals.stats.down_s),
-        by=_ENDPOINT,
+        labels=_ENDPOINT,
     ),
     _counter(
         "dnslb_endpoint_outages_total",
         "Number of times the endpoint went down.",
         _per_endpoint(lambda totals: totals.stats.outages),
-        by=_ENDPOINT,
+        labels=_ENDPOINT,
     ),
     _gauge(
         "dnslb_endpoint_outage_seconds_max",
         "The endpoint's longest outage since startup.",
         _per_endpoint(lambda totals: totals.stats.longest_outage_s),
-        by=_ENDPOINT,
+        labels=_ENDPOINT,
     ),
     _counter(
         "dnslb_endpoint_withdrawals_total",
         "Times that this instance withdrew the endpoint from DNS while it was down.",
         _per_endpoint(lambda totals: totals.withdrawal_count),
-        by=_ENDPOINT,
+        labels=_ENDPOINT,
     ),
     _counter(
         "dnslb_endpoint_withdrawal_seconds_total",
         "Total time from the endpoint going down until the provider accepted its withdrawal, "
         "summed over all outages.",
-        _per_endpoint(lambda totals: totals.withdrawal_s),
-        by=_ENDPOINT,
+        _per_endpoint(lambda totals: totals.withdrawal_delay_sum_s),
+        labels=_ENDPOINT,
     ),
     _gauge(
         "dnslb_published_addresses",
         "Number of addresses in the load balancer's DNS records; absent until dnslb has read them.",
         lambda s: {lb.name: len(lb.published) for lb in s.lbs if lb.published is not None},
-        by=("lb",),
+        labels=("lb",),
     ),
     _gauge(
         "dnslb_site_addresses",
@@ -511,39 +511,39 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
                 ("dead", site.counts.dead),
             )
         },
-        by=("site", "state"),
+        labels=("site", "state"),
     ),
     _gauge(
         "dnslb_frozen",
         "1 if dnslb has stopped updating this load balancer because of a configuration or "
         "internal error.",
         lambda s: {lb.name: 1 for lb in s.lbs if lb.frozen is not None},
-        by=("lb",),
+        labels=("lb",),
     ),
     _gauge(
         "dnslb_verdicts",
         "Number of health checks that are up, down or unknown, by majority vote of the agents.",
         _health_state_counts,
-        by=("verdict",),
+        labels=("verdict",),
     ),
     _gauge(
         "dnslb_votes",
         "Number of up, down and unknown votes in each agent's report; absent if the report has "
         "expired.",
-        _votes,
-        by=("agent", "vote"),
+        _vote_counts,
+        labels=("agent", "vote"),
     ),
     _gauge(
         "dnslb_agent_suspect",
         "1 for an agent that reports all or most endpoints as down while the others do not.",
         lambda s: {agent.name: agent.suspect for agent in s.agents},
-        by=("agent",),
+        labels=("agent",),
     ),
     _gauge(
         "dnslb_changes",
         "DNS changes that are not yet applied, by state (pending, held or applying).",
-        lambda s: _count((change.state for change in s.status.changes), CHANGE_STATES),
-        by=("state",),
+        lambda s: _tally((change.state for change in s.status.changes), CHANGE_STATES),
+        labels=("state",),
     ),
     _gauge(
         "dnslb_held_changes",
@@ -555,7 +555,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
         "Unix time at which the oldest DNS change was created, by state; absent if no change "
         "has that state.",
         _oldest_change_ages,
-        by=("state",),
+        labels=("state",),
     ),
     _gauge(
         "dnslb_paused",
@@ -570,48 +570,48 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     _gauge(
         "dnslb_attention",
         "Firing alerts, by severity.",
-        lambda s: _count((a.severity for a in _alerts_without_outages(s.status)), SEVERITIES),
-        by=("severity",),
+        lambda s: _tally((a.severity for a in _alerts_without_outages(s.status)), SEVERITIES),
+        labels=("severity",),
     ),
     _gauge(
         "dnslb_attention_rows",
         "Firing alerts, by kind (as in `dnslbctl --json status`) and severity; absent if none.",
         lambda s: Counter((a.kind, a.severity) for a in _alerts_without_outages(s.status)),
-        by=("kind", "severity"),
+        labels=("kind", "severity"),
     ),
     _gauge(
         "dnslb_alerts",
         "Critical alerts and warnings that are not a consequence of another; absent if none.",
         lambda s: root_cause_counts(s.status.attention),
-        by=("kind", "severity", "title", "subject"),
+        labels=("kind", "severity", "title", "subject"),
     ),
     _gauge(
         "dnslb_incident",
         "One series per open incident (up to 100 per scope), with the number of its alerts. The "
         "labels change only if a warning becomes critical.",
-        lambda s: incident_series(s.counters.incidents()),
-        by=INCIDENT_LABELS,
+        lambda s: incident_series(s.counters.get_incidents()),
+        labels=INCIDENT_LABELS,
     ),
     _gauge(
         "dnslb_incidents",
         "Open incidents.",
-        lambda s: _count((item.severity for _, item in s.counters.incidents()), SEVERITIES[:2]),
-        by=("severity",),
+        lambda s: _tally((item.severity for _, item in s.counters.get_incidents()), SEVERITIES[:2]),
+        labels=("severity",),
     ),
     _gauge(
         "dnslb_outages",
         "Current outages (groups of endpoints that failed together). The individual alerts of "
         "an outage are counted in `dnslb_attention`.",
-        lambda s: _count(
+        lambda s: _tally(
             (alert.severity for alert in s.status.attention if alert.kind == OUTAGE), SEVERITIES
         ),
-        by=("severity",),
+        labels=("severity",),
     ),
     _gauge(
         "dnslb_failover_blocked",
         "Names whose failover is overdue or whose health is unknown (up to 101), by whether "
         "another critical alert explains why.",
-        lambda s: _count(
+        lambda s: _tally(
             (
                 "true" if alert.part_of else "false"
                 for alert in s.status.attention
@@ -619,7 +619,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
             ),
             ("true", "false"),
         ),
-        by=("explained",),
+        labels=("explained",),
     ),
     _gauge(
         "dnslb_gate_closed",
@@ -631,26 +631,26 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
         "dnslb_zone_last_success_timestamp_seconds",
         "Unix time of the last successful write to the zone; absent if there has been none.",
         lambda s: {z.name: z.last_success_wall for z in s.zones if z.last_success_wall is not None},
-        by=("zone",),
+        labels=("zone",),
     ),
     _gauge(
         "dnslb_zone_last_read_timestamp_seconds",
         "Unix time of the last successful read of the zone; absent if there has been none.",
         lambda s: {z.name: z.last_read_wall for z in s.zones if z.last_read_wall is not None},
-        by=("zone",),
+        labels=("zone",),
     ),
     _gauge(
         "dnslb_zone_failures",
         "Consecutive failed provider calls for the zone.",
         lambda s: {zone.name: zone.failures for zone in s.zones},
-        by=("zone",),
+        labels=("zone",),
     ),
     _gauge(
         "dnslb_zone_down",
         "1 while provider calls fail for the whole zone, so it has no failover; 0 otherwise, "
         "even if calls fail for individual names.",
         lambda s: {z.name: z.failures > 0 and not z.refused for z in s.zones},
-        by=("zone",),
+        labels=("zone",),
     ),
     _gauge(
         "dnslb_zone_server_lagging",
@@ -659,7 +659,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
         lambda s: {
             (z.name, lag.server): lag.count for z in s.zones for lag in z.lagging if lag.is_fault
         },
-        by=("zone", "server"),
+        labels=("zone", "server"),
     ),
     _gauge(
         "dnslb_zone_server_lag_seconds",
@@ -670,14 +670,14 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
             for lag in zone.lagging
             if lag.is_fault
         },
-        by=("zone", "server"),
+        labels=("zone", "server"),
     ),
     _gauge(
         "dnslb_zone_unverified",
         "1 if dnslb cannot verify that updates are published, because it can query none of "
         "the zone's name servers.",
         lambda s: {z.name: 1 for z in s.zones if z.is_verified and z.unverified is not None},
-        by=("zone",),
+        labels=("zone",),
     ),
     _gauge(
         "dnslb_leader", "1 if this instance is the leader.", lambda s: s.cluster.role == "leader"
@@ -690,7 +690,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     _gauge(
         "dnslb_lease_held",
         "1 while this instance holds the lease (the right to update DNS).",
-        _lease_held,
+        _is_lease_held,
     ),
     _gauge(
         "dnslb_lease_remaining_seconds",
@@ -709,10 +709,10 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
         "dnslb_controller_total",
         "Internal controller events, for debugging; the name label is the type of event.",
         lambda s: {
-            name: s.total(name)
+            name: s.sum_counters(name)
             for name in sorted({key.partition(":")[0] for key in s.status.counters})
         },
-        by=("name",),
+        labels=("name",),
     ),
     _counter(
         "dnslb_kubernetes_errors_total",
@@ -722,19 +722,19 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     _counter(
         "dnslb_loop_stalls_total",
         "Number of times that dnslb's event loop was blocked for more than 100 ms.",
-        lambda s: s.total("loop_stalls"),
+        lambda s: s.sum_counters("loop_stalls"),
     ),
     _gauge(
         "dnslb_loop_stall_seconds_max",
         "The longest event loop stall since startup.",
-        lambda s: s.counters.stalled_s_max,
+        lambda s: s.counters.longest_stall_s,
     ),
-    *_CHECKS,
+    *_CHECK_METRICS,
     _counter(
         "dnslb_refused_total",
         "Incoming connections and requests that dnslb rejected or closed, by listener and reason.",
         lambda s: s.counters.refused_clients,
-        by=("listener", "reason"),
+        labels=("listener", "reason"),
     ),
     _counter(
         "dnslb_reloads_total",
@@ -754,6 +754,6 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
         "dnslb_build_info",
         "Always 1; the labels describe this instance.",
         _build_labels,
-        by=("version", "election", "provider", "instance"),
+        labels=("version", "election", "provider", "instance"),
     ),
 )

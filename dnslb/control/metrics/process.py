@@ -14,7 +14,7 @@ def cpu_s() -> float:
     return usage.ru_utime + usage.ru_stime
 
 
-def open_files() -> float | None:
+def open_file_count() -> float | None:
     try:
         return len(os.listdir("/proc/self/fd")) - 1  # exclude the listing's own descriptor
     except OSError:
@@ -29,8 +29,8 @@ def memory_bytes(*, resident: bool) -> float | None:
     """Return the process's resident memory if ``resident`` is set, otherwise its virtual memory."""
     try:
         with open("/proc/self/statm", "rb") as file:
-            pages = file.read().split()
-        return int(pages[resident]) * resource.getpagesize()
+            page_counts = file.read().split()
+        return int(page_counts[resident]) * resource.getpagesize()
     except (OSError, ValueError, IndexError):
         return None
 

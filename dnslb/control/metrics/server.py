@@ -13,7 +13,7 @@ from dataclasses import replace
 import trio
 
 from dnslb.control.metrics.exposition import CONTENT_TYPE, Family, Histogram
-from dnslb.control.metrics.families import BuildInfo, Counters, agent_families, families
+from dnslb.control.metrics.families import BuildInfo, Counters, agent_metrics, collect_metrics
 from dnslb.model.election.cluster import ClusterView
 from dnslb.model.election.lease import Lease
 from dnslb.model.views.status import Status
@@ -39,53 +39,53 @@ ReadyCheck = Callable[[], str | None]
 
 def make_handler(
     status: Observable[Status],
-    lease: Callable[[], Lease | None],
+    get_lease: Callable[[], Lease | None],
     cluster: Callable[[], ClusterView],
     counters: Counters,
-    build: BuildInfo,
+    build_info: BuildInfo,
     clock: Clock,
-    not_ready: ReadyCheck,
+    not_ready_reason: ReadyCheck,
 ) -> Handler:
     """Create the HTTP handler for a daemon's metrics port.
 
-    ``lease`` returns the current lease with its expiry time. The status omits that time, because it
-    changes several times a second.
+    ``get_lease`` returns the current lease with its expiry time. The status omits that time,
+    because it changes several times a second.
     """
 
-    def collect() -> Iterator[Family | Histogram]:
-        current_status = replace(status.value, lease=lease())
-        return families(current_status, cluster(), counters, build, clock.now())
+    def collect_families() -> Iterator[Family | Histogram]:
+        current_status = replace(status.value, lease=get_lease())
+        return collect_metrics(current_status, cluster(), counters, build_info, clock.now())
 
-    return _routes(collect, not_ready)
+    return _routes(collect_families, not_ready_reason)
 
 
 def make_agent_handler(counters: Counters, started_wall: float) -> Handler:
     """Create the HTTP handler for the metrics port of a standalone agent, which is ready once it
     listens.
     """
-    return _routes(lambda: agent_families(counters, started_wall), lambda: None)
+    return _routes(lambda: agent_metrics(counters, started_wall), lambda: None)
 
 
 def _routes(collect: Callable[[], Iterator[Family | Histogram]], not_ready: ReadyCheck) -> Handler:
-    async def metrics(request: ServerRequest) -> Response:
-        parts = []
+    async def serve_metrics(request: ServerRequest) -> Response:
+        chunks = []
         for family in collect():
             for chunk in family.pieces():
-                parts.append(chunk)
+                chunks.append(chunk)
                 await trio.lowlevel.checkpoint()
-        return Response(200, "".join(parts).encode(), CONTENT_TYPE)
+        return Response(200, "".join(chunks).encode(), CONTENT_TYPE)
 
-    async def healthz(request: ServerRequest) -> Response:
+    async def serve_healthz(request: ServerRequest) -> Response:
         return Response.text(200, "ok")
 
-    async def readyz(request: ServerRequest) -> Response:
+    async def serve_readyz(request: ServerRequest) -> Response:
         reason = not_ready()
         return Response.text(200, "ready") if reason is None else Response.text(503, reason)
 
     return Routes(
         {
-            ("GET", "/metrics"): metrics,
-            ("GET", "/healthz"): healthz,
-            ("GET", "/readyz"): readyz,
+            ("GET", "/metrics"): serve_metrics,
+            ("GET", "/healthz"): serve_healthz,
+            ("GET", "/readyz"): serve_readyz,
         }
     )

@@ -16,14 +16,14 @@ def unavailable_servers(status: Status) -> dict[tuple[str, str], int]:
     Beyond `SERVERS_MAX`, those in the most load balancers are kept. Ties are broken by name, so
     that each scrape and each member selects the same ones.
     """
-    uses = Counter(
+    tally = Counter(
         (down_address.address.removesuffix("."), "down")
         for lb in status.loadbalancers.values()
         for down_address in lb.down_addresses
     )
-    uses.update(
+    tally.update(
         (override.target.removesuffix("."), override.kind)
         for override in status.operator.overrides.values()
         if override.kind != "force-up"
     )
-    return dict.fromkeys(heapq.nsmallest(SERVERS_MAX, uses, key=lambda key: (-uses[key], key)), 1)
+    return dict.fromkeys(heapq.nsmallest(SERVERS_MAX, tally, key=lambda key: (-tally[key], key)), 1)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from datetime import UTC, datetime
 
-from dnslb.advice.check_failures import client_certificate_expiry
+from dnslb.advice.check_failures import client_cert_expiry_warning
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.text import join_limited
 from dnslb.model.votes.health import Report
@@ -25,16 +25,16 @@ class ExpiringCertificates:
         self._expiry_dates: frozenset[str] = frozenset()
         self._own_expiries: Mapping[str, float] = {}
 
-    def set_own_expiries(self, expiries: Mapping[str, float]) -> None:
+    def set_own_expiries(self, expiries_by_path: Mapping[str, float]) -> None:
         """Update the alerts for this instance's client certificates, given by path."""
-        if expiries == self._own_expiries:
+        if expiries_by_path == self._own_expiries:
             return
-        for path in self._own_expiries.keys() - expiries.keys():
+        for path in self._own_expiries.keys() - expiries_by_path.keys():
             self._alerts.clear(EXPIRY_KIND, path)
-        self._own_expiries = expiries
-        for path, expires_wall in expiries.items():
-            sentence = client_certificate_expiry(path, expires_wall)
-            self._alerts.put("warning", EXPIRY_KIND, path, sentence, "renew the client certificate")
+        self._own_expiries = expiries_by_path
+        for path, expires_wall in expiries_by_path.items():
+            message = client_cert_expiry_warning(path, expires_wall)
+            self._alerts.put("warning", EXPIRY_KIND, path, message, "renew the client certificate")
 
     def add_report(self, report: Report, agents: Collection[str]) -> None:
         """Update the alerts from a health report.
@@ -51,23 +51,23 @@ class ExpiringCertificates:
         by_agent.pop(report.agent, None)
         if report.expiring and report.agent in agents:
             monitors = report.monitors.monitors
-            by_agent[report.agent] = {monitors[i].url: time for i, time in report.expiring.items()}
+            by_agent[report.agent] = {monitors[i].url: ts for i, ts in report.expiring.items()}
         if by_agent != self._expiries_by_agent:
             self._expiries_by_agent = by_agent
             self._update_alerts()
 
     def _update_alerts(self) -> None:
-        expiries: dict[str, float] = {}
+        expiries_by_url: dict[str, float] = {}
         for agent_expiries in self._expiries_by_agent.values():
-            for url, time in agent_expiries.items():
-                expiries[url] = min(time, expiries.get(url, time))
+            for url, ts in agent_expiries.items():
+                expiries_by_url[url] = min(ts, expiries_by_url.get(url, ts))
         by_day: dict[str, list[str]] = {}
-        for url, time in sorted(expiries.items(), key=lambda item: (item[1], item[0])):
-            by_day.setdefault(datetime.fromtimestamp(time, UTC).date().isoformat(), []).append(url)
+        for url, ts in sorted(expiries_by_url.items(), key=lambda item: (item[1], item[0])):
+            by_day.setdefault(datetime.fromtimestamp(ts, UTC).date().isoformat(), []).append(url)
         days = list(by_day)[:ALERTS_MAX]
         for day in self._expiry_dates.difference(days):
             self._alerts.clear(EXPIRY_KIND, day)
         self._expiry_dates = frozenset(days)
         for day in days:
-            sentence = f"the certificate of {join_limited(by_day[day], 3)} expires on {day}"
-            self._alerts.put("warning", EXPIRY_KIND, day, sentence, _NEXT_STEP)
+            message = f"the certificate of {join_limited(by_day[day], 3)} expires on {day}"
+            self._alerts.put("warning", EXPIRY_KIND, day, message, _NEXT_STEP)

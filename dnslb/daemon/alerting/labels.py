@@ -38,7 +38,7 @@ def with_shown_subject(alert: StatusAlert, status: Status) -> StatusAlert:
     addrs = set.intersection(*({entry.address for entry in view.down_addresses} for view in views))
     if (address := alert.subject.partition(" ")[0]) not in addrs:
         address = addrs.pop() if len(addrs) == 1 else ""
-    down = [view.name for view in views if view.state == "down" and alert.severity == "critical"]
+    lbs = [view.name for view in views if view.state == "down" and alert.severity == "critical"]
     held_lbs = {change.key.name for change in status.changes if change.id in alert.facts.held_ids}
-    subject = outage_subject(address, alert.severity, down or sorted(held_lbs) or alert.facts.names)
+    subject = outage_subject(address, alert.severity, lbs or sorted(held_lbs) or alert.facts.names)
     return alert._replace(facts=alert.facts._replace(shown_subject=subject))

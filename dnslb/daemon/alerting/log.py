@@ -31,7 +31,7 @@ from dnslb.net.clock import next_tick
 TICK_S = 1.0
 _STEP_DOWN_WINDOW_S = 2.0
 """An alert that ends this soon after the lease is lost ended because only a leader tracks it."""
-_LEVELS: Mapping[Severity, int] = {
+_LOG_LEVEL_BY_SEVERITY: Mapping[Severity, int] = {
     "critical": logging.ERROR,
     "warning": logging.WARNING,
     "info": logging.INFO,
@@ -48,24 +48,25 @@ log = logging.getLogger("dnslb.alerts")
 class AlertLog:
     """Writes the alerts of each status to the log.
 
-    ``mono`` reads the monotonic clock. ``unchecked_reason`` takes the kind and subject of an ended
-    alert, and returns a clause for its log line if the cluster cannot evaluate it, or else "".
+    ``mono_clock`` reads the monotonic clock. ``unchecked_reason`` takes the kind and subject of an
+    ended alert, and returns a clause for its log line if the cluster cannot evaluate it, or else
+    "".
     """
 
     def __init__(
         self,
-        mono: Callable[[], float],
+        mono_clock: Callable[[], float],
         unchecked_reason: Callable[[str, str], str] = lambda _kind, _subject: "",
     ) -> None:
-        self._mono_clock = mono
+        self._mono_clock = mono_clock
         self._unchecked_reason = unchecked_reason
-        self._changes = AlertChanges()
+        self._alert_changes = AlertChanges()
         self._status: Status | None = None
         self._fields_by_alert: dict[AlertKey, dict[str, str]] = {}
         """The load balancer and addresses of each firing alert, for the line that resolves it."""
         self._logged_alerts: dict[AlertKey, StatusAlert] = {}
         """Each firing alert as it was last logged, for the label in the line that resolves it."""
-        self._last_seen_with: dict[AlertKey, Container[AlertKey]] = {}
+        self._companion_keys: dict[AlertKey, Container[AlertKey]] = {}
         """For each firing alert, the alerts of the last status that listed it."""
         self._lease_lost_mono = -math.inf
         self._is_stopping = False
@@ -82,31 +83,31 @@ class AlertLog:
         elif old_status is not None and old_status.lease is not None:
             self._lease_lost_mono = self._mono_clock()
         if old_status is None or status.attention is not old_status.attention:
-            self._write(status)
+            self._log_changes(status)
 
     async def run(self) -> None:
         """Write delayed lines when they become due, until cancelled."""
         while True:
             await trio.sleep_until(next_tick(TICK_S))
             if self._status is not None:
-                self._write(self._status)
+                self._log_changes(self._status)
 
-    def _write(self, status: Status) -> None:
+    def _log_changes(self, status: Status) -> None:
         subjects = AlertSubjects(status)
-        for line in self._changes.advance(status.attention, self._mono_clock()):
+        for line in self._alert_changes.advance(status.attention, self._mono_clock()):
             if isinstance(line, Backlog):
                 _log_backlog(line)
                 continue
             key = (line.alert.kind, line.alert.subject)
             if line.transition == "resolved":
-                context, older_keys = self._fields_by_alert.pop(key), self._last_seen_with.pop(key)
+                context, older_keys = self._fields_by_alert.pop(key), self._companion_keys.pop(key)
                 self._log_ended(self._logged_alerts.pop(key), context, older_keys, status)
             else:
                 self._logged_alerts[key] = with_shown_subject(line.alert, status)
                 self._fields_by_alert[key] = subjects.fields(line.alert)
                 _log_active(line, self._fields_by_alert[key])
-        active = {(other_alert.kind, other_alert.subject) for other_alert in status.attention}
-        self._last_seen_with |= dict.fromkeys(active & self._fields_by_alert.keys(), active)
+        alert_keys = {(other_alert.kind, other_alert.subject) for other_alert in status.attention}
+        self._companion_keys |= dict.fromkeys(alert_keys & self._fields_by_alert.keys(), alert_keys)
 
     def _log_ended(
         self,
@@ -118,7 +119,7 @@ class AlertLog:
         """Log that an alert has ended; ``older_keys`` has the alerts it was last listed with."""
         if self._is_stopping:
             return
-        fields = _fields(alert, "resolved", context)
+        fields = _alert_log_fields(alert, "resolved", context)
         lb = context.get("lb")
         label = label_of(alert, lb)
         if (successor := find_successor(alert, lb, older_keys, status)) is not None:
@@ -149,7 +150,7 @@ class AlertLog:
             evidence_gap = missing_evidence(alert, context, status)
             return evidence_gap and f"cannot be checked while {evidence_gap}"
         # A change in the cluster ended the alert, so its return does not count as flapping.
-        self._changes.forget((alert.kind, alert.subject))
+        self._alert_changes.forget((alert.kind, alert.subject))
         return reason
 
 
@@ -163,7 +164,7 @@ def _describe_replacement(alert: StatusAlert, lb: str | None, successor: StatusA
 
 def _log_active(change: AlertChange, context: Mapping[str, str]) -> None:
     transition, alert = change.transition, change.alert
-    fields = _fields(alert, "firing", context)
+    fields = _alert_log_fields(alert, "firing", context)
     if alert.part_of is not None:
         fields["part_of"] = alert.part_of
     if transition != "updated":
@@ -175,23 +176,23 @@ def _log_active(change: AlertChange, context: Mapping[str, str]) -> None:
     elif (old_alert := change.old_alert) is not None and old_alert.sentence == alert.sentence:
         severity_note = f"severity lowered from {old_alert.severity} to {alert.severity}"
         text = f"alert updated: {severity_note}; {alert.sentence}"
-    log.log(_LEVELS[alert.severity], "%s", text, extra={"fields": fields})
+    log.log(_LOG_LEVEL_BY_SEVERITY[alert.severity], "%s", text, extra={"fields": fields})
 
 
 def _log_backlog(backlog: Backlog) -> None:
-    kind, severity, alerts = backlog
+    kind, severity, alert_count = backlog
     log.log(
-        _LEVELS[severity],
+        _LOG_LEVEL_BY_SEVERITY[severity],
         "alerts delayed by the log rate limit: %s will be logged at %g per second, unless "
         "resolved first",
-        *(plural(alerts, f"more {kind} alert"), LINES_PER_S),
-        extra={"fields": {"kind": kind, "severity": severity, "delayed": alerts}},
+        *(plural(alert_count, f"more {kind} alert"), LINES_PER_S),
+        extra={"fields": {"kind": kind, "severity": severity, "delayed": alert_count}},
     )
 
 
-def _fields(alert: StatusAlert, state: str, context: Mapping[str, str]) -> dict[str, str]:
-    identity = {"kind": alert.kind, "subject": alert.subject}
-    return {**identity, "state": state, "severity": alert.severity, **context}
+def _alert_log_fields(alert: StatusAlert, state: str, context: Mapping[str, str]) -> dict[str, str]:
+    identity_fields = {"kind": alert.kind, "subject": alert.subject}
+    return {**identity_fields, "state": state, "severity": alert.severity, **context}
 
 
 def _event_fields(alert: StatusAlert, context: Mapping[str, str]) -> dict[str, str]:

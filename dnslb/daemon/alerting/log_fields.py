@@ -14,8 +14,8 @@ ADDRESSES_MAX = 10
 
 def _reports_failed_addresses(alert: StatusAlert) -> bool:
     """Return whether an alert is about one name's addresses that are down."""
-    entry = entry_of(alert.kind)
-    return entry.scope == "name" and Kind.OUTAGE.entry in entry.causes
+    catalog_entry = entry_of(alert.kind)
+    return catalog_entry.scope == "name" and Kind.OUTAGE.entry in catalog_entry.causes
 
 
 class AlertSubjects:
@@ -30,49 +30,49 @@ class AlertSubjects:
         Addresses are comma-separated.
         """
         lb, addresses = self._lb_and_addresses(alert)
-        fields = {"lb": lb, "address": ",".join(sorted(set(addresses))[:ADDRESSES_MAX])}
-        return {name: value for name, value in fields.items() if value}
+        log_fields = {"lb": lb, "address": ",".join(sorted(set(addresses))[:ADDRESSES_MAX])}
+        return {name: value for name, value in log_fields.items() if value}
 
     def _lb_and_addresses(self, alert: StatusAlert) -> tuple[str, Iterable[str]]:
         status, first_word = self._status, alert.subject.partition(" ")[0]
         scope = entry_of(alert.kind).scope
-        if scope == "change" and alert.subject in self._changes:
-            change = self._changes[alert.subject]
+        if scope == "change" and alert.subject in self._held_changes_by_id:
+            change = self._held_changes_by_id[alert.subject]
             return change.key.name, set(change.before) ^ set(change.after)
         if scope == "override":
             return self._override_scope(alert.subject)
         if alert.kind == OUTAGE:
-            return self._outage_scope(alert.subject, first_word)
-        view = status.loadbalancers.get(first_word)
-        if view is None or (first_word in status.zones and scope != "name"):
+            return self._outage_lb_and_addrs(alert.subject, first_word)
+        lb_view = status.loadbalancers.get(first_word)
+        if lb_view is None or (first_word in status.zones and scope != "name"):
             return "", ()
-        down_addresses = view.down_addresses if _reports_failed_addresses(alert) else ()
-        return view.name, (entry.address for entry in down_addresses)
+        down_addresses = lb_view.down_addresses if _reports_failed_addresses(alert) else ()
+        return lb_view.name, (down_address.address for down_address in down_addresses)
 
-    def _outage_scope(self, subject: str, first_address: str) -> tuple[str, Iterable[str]]:
+    def _outage_lb_and_addrs(self, subject: str, first_address: str) -> tuple[str, Iterable[str]]:
         """Return the load balancer (if only one is affected) and the address of an outage alert.
 
         An outage is named after the address that failed first, and may span many load balancers.
         Once that address has recovered, the addresses that are still down take its place.
         """
-        effects = (alert for alert in self._status.attention if alert.part_of == subject)
-        names = {alert.subject for alert in effects if _reports_failed_addresses(alert)}
-        is_single_lb = len(names) == 1 and names <= self._status.loadbalancers.keys()
-        views = (self._status.loadbalancers.get(name) for name in names)
-        addrs = {item.address for view in views if view is not None for item in view.down_addresses}
+        dependent_alerts = (alert for alert in self._status.attention if alert.part_of == subject)
+        lb_names = {alert.subject for alert in dependent_alerts if _reports_failed_addresses(alert)}
+        is_single_lb = len(lb_names) == 1 and lb_names <= self._status.loadbalancers.keys()
+        lbs = (self._status.loadbalancers.get(name) for name in lb_names)
+        addrs = {addr.address for lb in lbs if lb is not None for addr in lb.down_addresses}
         addresses = addrs if addrs and first_address not in addrs else {first_address}
-        return (names.pop() if is_single_lb else ""), addresses
+        return (lb_names.pop() if is_single_lb else ""), addresses
 
     def _override_scope(self, subject: str) -> tuple[str, Iterable[str]]:
         overrides = [o for o in self._status.operator.overrides.values() if o.endpoint == subject]
-        view = self._status.loadbalancers.get(overrides[0].lb) if overrides else None
-        if view is None:
+        lb_view = self._status.loadbalancers.get(overrides[0].lb) if overrides else None
+        if lb_view is None:
             return "", ()
-        lb = view.name if len(overrides) == 1 else ""
+        lb = lb_view.name if len(overrides) == 1 else ""
         if is_ip_address(subject):
             return lb, [subject]
-        return lb, (e.endpoint.address for e in view.endpoints if e.override == overrides[0])
+        return lb, (e.endpoint.address for e in lb_view.endpoints if e.override == overrides[0])
 
     @cached_property
-    def _changes(self) -> dict[str, ChangeView]:
+    def _held_changes_by_id(self) -> dict[str, ChangeView]:
         return {change.id: change for change in self._status.changes if change.state == "held"}

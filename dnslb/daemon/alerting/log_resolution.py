@@ -26,90 +26,88 @@ def find_successor(
     the alert's root cause, or about the same thing and at least as severe. ``lb`` is the load
     balancer that the ended alert was about, if any.
     """
-    newer = [entry for entry in status.attention if (entry.kind, entry.subject) not in older_keys]
-    subjects, rank = AlertSubjects(status), SEVERITIES.index
-    for entry in newer:
+    alerts = [a for a in status.attention if (a.kind, a.subject) not in older_keys]
+    subjects, severity_rank = AlertSubjects(status), SEVERITIES.index
+    for entry in alerts:
         is_same_topic = _topic(entry.kind) == _topic(alert.kind) and entry.subject != MORE
-        if not is_same_topic or rank(entry.severity) > rank(alert.severity):
+        if not is_same_topic or severity_rank(entry.severity) > severity_rank(alert.severity):
             continue
         # The subject of a held change is an id, which changes whenever its addresses do.
         is_change = entry_of(alert.kind).scope == "change"
         if subjects.fields(entry).get("lb") == lb if is_change else entry.subject == alert.subject:
             return entry
-    linked_alert = link_to_root_causes([*newer, alert._replace(part_of=None)], status.zones)[-1]
-    return root_causes_by_subject(newer).get(linked_alert.part_of or "")
+    linked_alert = link_to_root_causes([*alerts, alert._replace(part_of=None)], status.zones)[-1]
+    return root_causes_by_subject(alerts).get(linked_alert.part_of or "")
 
 
-def _topic(kind: str) -> str:
-    return entry_of(kind).topic or kind
+def _topic(alert_kind: str) -> str:
+    return entry_of(alert_kind).topic or alert_kind
 
 
-def missing_evidence(alert: StatusAlert, context: Mapping[str, str], status: Status) -> str | None:
+def missing_evidence(alert: StatusAlert, fields: Mapping[str, str], status: Status) -> str | None:
     """Explain why this status cannot tell whether an ended alert is still true, or return None.
 
-    The text follows "cannot be checked while". ``context`` has the alert's ``lb`` and ``address``
+    The text follows "cannot be checked while". ``fields`` has the alert's ``lb`` and ``address``
     log fields.
     """
-    entry = entry_of(alert.kind)
+    catalog_entry = entry_of(alert.kind)
     if alert.kind in (OUTAGE, Kind.DISAGREEMENT, Kind.POSSIBLY_DOWN) or (
-        Kind.OUTAGE.entry in entry.causes and entry.scope != "change"
+        Kind.OUTAGE.entry in catalog_entry.causes and catalog_entry.scope != "change"
     ):
-        return _missing_health(alert, context, status)
+        return _no_health_reason(alert, fields, status)
     if alert.kind == Kind.AGENT_SUSPECT and any(
         agent.name == alert.subject and not agent.fresh for agent in status.agents
     ):
         return f"agent {alert.subject} is not reporting"
-    view = status.loadbalancers.get(alert.subject) if alert.kind == Kind.NO_ZONE else None
+    lb_view = status.loadbalancers.get(alert.subject) if alert.kind == Kind.NO_ZONE else None
     if (
-        view
-        and view.zone is None
-        and any(entry.kind == Kind.ZONE_UNKNOWN for entry in status.attention)
+        lb_view
+        and lb_view.zone is None
+        and any(active_alert.kind == Kind.ZONE_UNKNOWN for active_alert in status.attention)
     ):
-        return f"the zone lookup for {view.name} is failing"
+        return f"the zone lookup for {lb_view.name} is failing"
     return None
 
 
-def _missing_health(alert: StatusAlert, context: Mapping[str, str], status: Status) -> str | None:
-    addresses = context.get("address", "").split(",")
-    for view in _views_of(alert, context, status):
-        if view.frozen is not None:
-            return f"dnslb is not updating {view.name}"
-        if alert.kind == Kind.ALL_DOWN and view.unserved and view.living:
+def _no_health_reason(alert: StatusAlert, fields: Mapping[str, str], status: Status) -> str | None:
+    addresses = fields.get("address", "").split(",")
+    for lb_view in _affected_lb_views(alert, fields, status):
+        if lb_view.frozen is not None:
+            return f"dnslb is not updating {lb_view.name}"
+        if alert.kind == Kind.ALL_DOWN and lb_view.is_unserved and lb_view.living:
             continue  # Its state is unknown only because DNS does not serve its records.
-        if alert.kind != OUTAGE and view.state == "unknown":
-            return f"the health of {view.name} is unknown"
-        for entry in view.endpoints if view.state != "healthy" else ():
-            if entry.endpoint.address in addresses and entry.verdict.state == "unknown":
-                return f"the health of {entry.endpoint.address.removesuffix('.')} is unknown"
-    if any(entry.kind == Kind.NO_QUORUM_OF_AGENTS for entry in status.attention):
+        if alert.kind != OUTAGE and lb_view.state == "unknown":
+            return f"the health of {lb_view.name} is unknown"
+        for endpoint in lb_view.endpoints if lb_view.state != "healthy" else ():
+            if endpoint.endpoint.address in addresses and endpoint.verdict.state == "unknown":
+                return f"the health of {endpoint.endpoint.address.removesuffix('.')} is unknown"
+    if any(active_alert.kind == Kind.NO_QUORUM_OF_AGENTS for active_alert in status.attention):
         return "too few agents are reporting"
     return None
 
 
-def _views_of(
-    alert: StatusAlert, context: Mapping[str, str], status: Status
+def _affected_lb_views(
+    alert: StatusAlert, fields: Mapping[str, str], status: Status
 ) -> Iterator[LoadBalancerView]:
     """Yield the load balancers that an alert named, if they are still configured."""
-    for name in dict.fromkeys([context.get("lb", ""), *(alert.facts.names if alert.facts else ())]):
+    for name in dict.fromkeys([fields.get("lb", ""), *(alert.facts.names if alert.facts else ())]):
         if name in status.loadbalancers:
             yield status.loadbalancers[name]
 
 
-def still_true_reason(alert: StatusAlert, context: Mapping[str, str], status: Status) -> str | None:
+def still_true_reason(alert: StatusAlert, fields: Mapping[str, str], status: Status) -> str | None:
     """Explain why an alert has ended although its text is still true, or return None."""
     if entry_of(alert.kind).event == "held" and alert.subject in status.operator.dropped:
         return "the change was rejected"
-    is_configured = "lb" not in context or context["lb"] in status.loadbalancers
+    is_configured = "lb" not in fields or fields["lb"] in status.loadbalancers
     if alert.kind == Kind.DROPPED and alert.subject in status.operator.dropped and is_configured:
         return "the change is not needed at the moment"
-    view = (
-        status.loadbalancers.get(alert.subject) if alert.kind == Kind.LOOPBACK_PUBLISHED else None
-    )
-    if view and any(entry.endpoint.address in LOCAL_ONLY_ADDRESSES for entry in view.endpoints):
+    lb = status.loadbalancers.get(alert.subject) if alert.kind == Kind.LOOPBACK_PUBLISHED else None
+    if lb and any(e.endpoint.address in LOCAL_ONLY_ADDRESSES for e in lb.endpoints):
         return "the address is still configured, but is not in use now"
     # A follower's outage alert gives way to the leader's, which may have another subject.
-    addresses = context.get("address", "").split(",")
-    for view in _views_of(alert, context, status) if alert.kind == OUTAGE else ():
-        if any(entry.address in addresses for entry in view.down_addresses):
+    addresses = fields.get("address", "").split(",")
+    for lb in _affected_lb_views(alert, fields, status) if alert.kind == OUTAGE else ():
+        if any(down_address.address in addresses for down_address in lb.down_addresses):
             return "the failure is now reported in another alert"
     return None

@@ -31,7 +31,7 @@ INFO_DELAY_S = 2.0
 
 Shorter ones are routine: at startup, every load balancer has one until its first health check.
 """
-FLAP_RECOVERIES, FLAP_WINDOW_S = 2, 600.0
+FLAP_RECOVERIES_MIN, FLAP_WINDOW_S = 2, 600.0
 """An alert is flapping if it fires again after this many recoveries within this time."""
 STABLE_PERIOD_S = 60.0
 UPDATE_S = (10.0, 60.0, 300.0, 900.0, 3600.0)
@@ -63,7 +63,7 @@ class Backlog(NamedTuple):
 
     kind: str
     severity: Severity
-    alerts: int
+    alert_count: int
 
 
 @dataclass(slots=True)
@@ -78,7 +78,7 @@ class _LogState:
     """The number of text changes logged since the alert's severity last changed."""
     recovery_times: tuple[float, ...] = ()
     """The last times that the alert was logged as resolved or less severe; at most
-    `FLAP_RECOVERIES`.
+    `FLAP_RECOVERIES_MIN`.
     """
     is_flapping: bool = False
     improved_since: float | None = None
@@ -86,8 +86,8 @@ class _LogState:
     interruption; None if it is neither.
     """
 
-    def recent_recoveries(self, mono: float) -> int:
-        return sum(mono - recovered_at < FLAP_WINDOW_S for recovered_at in self.recovery_times)
+    def count_recent_recoveries(self, now_mono: float) -> int:
+        return sum(now_mono - recovered_at < FLAP_WINDOW_S for recovered_at in self.recovery_times)
 
 
 class AlertChanges:
@@ -95,92 +95,92 @@ class AlertChanges:
 
     def __init__(self) -> None:
         self._log_states: dict[AlertKey, _LogState] = {}
-        self._info_since: dict[AlertKey, float] = {}
+        self._info_since_mono: dict[AlertKey, float] = {}
         self._burst_refilled_at: dict[_RateLimitKey, float] = {}
         """When each rate limit will allow a full burst again."""
-        self._backlog_at: dict[tuple[str, Severity], float] = {}
+        self._backlog_ts: dict[tuple[str, Severity], float] = {}
 
     def advance(self, alerts: Iterable[StatusAlert], mono: float) -> list[AlertChange | Backlog]:
         """Return the lines to log now. Call it when the alerts change, and once a second."""
         active_alerts = {(alert.kind, alert.subject): alert for alert in alerts}
-        self._info_since = {
-            key: self._info_since.get(key, mono)
+        self._info_since_mono = {
+            key: self._info_since_mono.get(key, mono)
             for key, alert in active_alerts.items()
             if alert.severity == "info"
         }
-        lines: list[AlertChange | Backlog] = []
+        log_entries: list[AlertChange | Backlog] = []
         delayed_counts = Counter[tuple[str, Severity]]()
         for key in [*active_alerts, *(key for key in self._log_states if key not in active_alerts)]:
             change = self._due(key, active_alerts.get(key), mono)
             if change is None:
                 continue
             if self._charge_rate_limit(change, mono):
-                self._record(key, change, mono)
-                lines.append(change)
+                self._record_logged_change(key, change, mono)
+                log_entries.append(change)
             elif change.transition in ("firing", "flapping"):
                 delayed_counts[change.alert.kind, change.alert.severity] += 1
-        return [*lines, *self._backlogs(delayed_counts, mono)]
+        return [*log_entries, *self._backlogs(delayed_counts, mono)]
 
     def forget(self, key: AlertKey) -> None:
         """Forget an alert that ended without a recovery, so that its return is not flapping."""
         self._log_states.pop(key, None)
 
-    def _due(self, key: AlertKey, alert: StatusAlert | None, mono: float) -> AlertChange | None:
+    def _due(self, key: AlertKey, alert: StatusAlert | None, now_mono: float) -> AlertChange | None:
         """Return the transition that should be logged for this alert now, ignoring rate limits."""
-        state = self._log_states.get(key) or _LogState()
-        old_alert = state.alert
+        log_state = self._log_states.get(key) or _LogState()
+        old_alert = log_state.alert
         if old_alert is not None and _rank(alert) < _rank(old_alert):
-            if state.improved_since is None:
-                state.improved_since = mono
-            if state.is_flapping and mono - state.improved_since < STABLE_PERIOD_S:
+            if log_state.improved_since is None:
+                log_state.improved_since = now_mono
+            if log_state.is_flapping and now_mono - log_state.improved_since < STABLE_PERIOD_S:
                 return None
             if alert is None:
                 return AlertChange("resolved", old_alert)
             return AlertChange("updated", alert, old_alert)
-        state.improved_since = None
+        log_state.improved_since = None
         if alert is None:
-            if not state.recent_recoveries(mono):
+            if not log_state.count_recent_recoveries(now_mono):
                 del self._log_states[key]
             return None
         if old_alert is None or _rank(alert) > _rank(old_alert):
-            if alert.severity == "info" and mono - self._info_since[key] < INFO_DELAY_S:
+            if alert.severity == "info" and now_mono - self._info_since_mono[key] < INFO_DELAY_S:
                 return None
-            is_flapping = state.recent_recoveries(mono) >= FLAP_RECOVERIES
+            is_flapping = log_state.count_recent_recoveries(now_mono) >= FLAP_RECOVERIES_MIN
             return AlertChange("flapping" if is_flapping else "firing", alert)
-        wait_s = UPDATE_S[min(state.update_count, len(UPDATE_S) - 1)]
-        if alert.sentence != old_alert.sentence and mono - state.logged_mono >= wait_s:
+        interval_s = UPDATE_S[min(log_state.update_count, len(UPDATE_S) - 1)]
+        if alert.sentence != old_alert.sentence and now_mono - log_state.logged_mono >= interval_s:
             return AlertChange("updated", alert)
         return None
 
-    def _charge_rate_limit(self, change: AlertChange, mono: float) -> bool:
+    def _charge_rate_limit(self, change: AlertChange, now_mono: float) -> bool:
         """Charge one line to the change's rate limit; return False if the limit is exhausted."""
         transition, alert = change.transition, change.alert
         # This summary alert gives the size of a mass failure, so it is never delayed.
         if alert.subject == MORE:
             return True
         limit_key = (alert.kind, alert.severity, transition)
-        full_at = max(self._burst_refilled_at.get(limit_key, mono), mono)
-        if (full_at - mono) * LINES_PER_S > BURST_LINES - 0.5:
+        refilled_at = max(self._burst_refilled_at.get(limit_key, now_mono), now_mono)
+        if (refilled_at - now_mono) * LINES_PER_S > BURST_LINES - 0.5:
             return False
-        self._burst_refilled_at[limit_key] = full_at + 1 / LINES_PER_S
+        self._burst_refilled_at[limit_key] = refilled_at + 1 / LINES_PER_S
         return True
 
-    def _record(self, key: AlertKey, change: AlertChange, mono: float) -> None:
+    def _record_logged_change(self, key: AlertKey, change: AlertChange, now_mono: float) -> None:
         state = self._log_states.setdefault(key, _LogState())
         alert = None if change.transition == "resolved" else change.alert
         state.update_count = state.update_count + 1 if _rank(alert) == _rank(state.alert) else 0
         if _rank(alert) < _rank(state.alert):
-            state.recovery_times = (*state.recovery_times, mono)[-FLAP_RECOVERIES:]
+            state.recovery_times = (*state.recovery_times, now_mono)[-FLAP_RECOVERIES_MIN:]
             state.is_flapping = False
         elif change.transition == "flapping":
             state.is_flapping = True
-        state.alert, state.logged_mono, state.improved_since = alert, mono, None
+        state.alert, state.logged_mono, state.improved_since = alert, now_mono, None
 
     def _backlogs(self, counts: Counter[tuple[str, Severity]], mono: float) -> Iterator[Backlog]:
-        for group, alerts in counts.items():
-            if group not in self._backlog_at or mono - self._backlog_at[group] >= BACKLOG_PERIOD_S:
-                self._backlog_at[group] = mono
-                yield Backlog(*group, alerts)
+        for group, alert_count in counts.items():
+            if group not in self._backlog_ts or mono - self._backlog_ts[group] >= BACKLOG_PERIOD_S:
+                self._backlog_ts[group] = mono
+                yield Backlog(*group, alert_count)
 
 
 def _rank(alert: StatusAlert | None) -> int:

@@ -42,7 +42,7 @@ class ActiveAlerts:
         self._wall_clock = wall_clock
         self._on_change = on_change
         self._alerts: dict[tuple[str, str], StatusAlert] = {}
-        self._merged_inputs: object = None
+        self._last_merge_inputs: object = None
         self._merged_alerts: tuple[StatusAlert, ...] = ()
 
     def put(
@@ -76,24 +76,24 @@ class ActiveAlerts:
 
         The leader knows more about an outage, so its outage alert replaces this instance's.
         """
-        inputs = (status.attention, self._alerts)
-        if inputs != self._merged_inputs:
-            self._merged_inputs, self._merged_alerts = inputs, self._merge(status)
+        merge_inputs = (status.attention, self._alerts)
+        if merge_inputs != self._last_merge_inputs:
+            self._last_merge_inputs, self._merged_alerts = merge_inputs, self._merge_alerts(status)
         return replace(status, attention=self._merged_alerts)
 
     def without_local_alerts(self, alerts: Iterable[StatusAlert]) -> list[StatusAlert]:
         """Return the alerts that also apply to other instances, dropping the local ones."""
         return [
-            r
-            for r in alerts
-            if entry_of(r.kind).is_shared or (r.kind, r.subject) not in self._alerts
+            alert
+            for alert in alerts
+            if entry_of(alert.kind).is_shared or (alert.kind, alert.subject) not in self._alerts
         ]
 
-    def _merge(self, status: Status) -> tuple[StatusAlert, ...]:
-        outage_starts = [
+    def _merge_alerts(self, status: Status) -> tuple[StatusAlert, ...]:
+        outage_start_times = [
             alert.since_wall for alert in self._alerts.values() if alert.kind == OUTAGE
         ]
-        same_outage_until_wall = max(outage_starts, default=-math.inf) + _SAME_OUTAGE_WINDOW_S
+        same_outage_until_wall = max(outage_start_times, default=-math.inf) + _SAME_OUTAGE_WINDOW_S
         kept_keys = {
             (alert.kind, alert.subject)
             for alert in status.attention

@@ -14,7 +14,7 @@ from dnslb.model.checks.response_origin import OriginNote
 from dnslb.model.votes.health import UP, Report
 from dnslb.ports import Alerts
 
-_WARNINGS: Mapping[OriginNote, Kind] = {
+_WARNING_KIND_BY_ORIGIN: Mapping[OriginNote, Kind] = {
     "stale": Kind.RESPONSE_STALE,
     "became-file": Kind.RESPONSE_STATIC,
 }
@@ -25,8 +25,8 @@ _KIND_BY_ORIGIN: Mapping[OriginNote, Kind] = {
     "proxy": Kind.CHECK_PROXY,
 }
 """The alert kinds for checks that would miss a failure. A static site is fine, so they are info."""
-_SUBJECT = "health checks"
-_Findings = frozenset[tuple[OriginNote, Monitor]]
+_ALERT_SUBJECT = "health checks"
+_ShallowChecks = frozenset[tuple[OriginNote, Monitor]]
 
 
 class ResponseOriginAlerts:
@@ -37,39 +37,39 @@ class ResponseOriginAlerts:
     def __init__(self, alerts: Alerts) -> None:
         self._alerts = alerts
         # Each agent's latest report, and its checks that pass without reaching the application.
-        self._by_agent: dict[str, tuple[Report, _Findings]] = {}
+        self._by_agent: dict[str, tuple[Report, _ShallowChecks]] = {}
 
     def add_report(
-        self, report: Report, agents: Collection[str], lbs: Collection[LoadBalancer] = ()
+        self, report: Report, agent_names: Collection[str], lbs: Collection[LoadBalancer] = ()
     ) -> None:
-        """Update the alerts from a report, and forget agents that are not in ``agents``."""
+        """Update the alerts from a report, and forget agents that are not in ``agent_names``."""
         if not report.complete:
             return  # A newly started agent has not seen all responses yet.
         last_report, old_findings = self._by_agent.get(report.agent, (None, frozenset()))
-        is_same = last_report is not None and _has_same_results(last_report, report)
-        new_findings = old_findings if is_same else _find_shallow_checks(report, lbs)
+        has_same_results = last_report is not None and _has_same_results(last_report, report)
+        new_findings = old_findings if has_same_results else _find_shallow_checks(report, lbs)
         self._by_agent[report.agent] = report, new_findings
-        removed_agents = [name for name in self._by_agent if name not in agents]
+        removed_agents = [name for name in self._by_agent if name not in agent_names]
         for name in removed_agents:
             del self._by_agent[name]
         if removed_agents or (new_findings is not old_findings and new_findings != old_findings):
-            self._update_alerts(frozenset(f for _, some in self._by_agent.values() for f in some))
+            self._update_alerts(frozenset(f for _, items in self._by_agent.values() for f in items))
 
-    def _update_alerts(self, findings: _Findings) -> None:
-        for note, kind in {**_WARNINGS, **_KIND_BY_ORIGIN}.items():
+    def _update_alerts(self, shallow_checks: _ShallowChecks) -> None:
+        for note, alert_kind in {**_WARNING_KIND_BY_ORIGIN, **_KIND_BY_ORIGIN}.items():
             monitors = sorted(
-                (monitor for origin, monitor in findings if origin == note), key=checked_url
+                (monitor for origin, monitor in shallow_checks if origin == note), key=checked_url
             )
             if not monitors:
-                self._alerts.clear(kind)
+                self._alerts.clear(alert_kind)
                 continue
-            urls = join_limited(list(dict.fromkeys(map(checked_url, monitors))), 3)
-            text, advice = describe_origin(note, urls), origin_advice(note, monitors)
-            if note in _WARNINGS:
-                step = f"check the application, and drain the server if it is down; {advice}"
-                self._alerts.put("warning", kind, _SUBJECT, text, step)
+            urls_text = join_limited(list(dict.fromkeys(map(checked_url, monitors))), 3)
+            text, advice = describe_origin(note, urls_text), origin_advice(note, monitors)
+            if note in _WARNING_KIND_BY_ORIGIN:
+                next_step = f"check the application, and drain the server if it is down; {advice}"
+                self._alerts.put("warning", alert_kind, _ALERT_SUBJECT, text, next_step)
             else:
-                self._alerts.put("info", kind, _SUBJECT, text, advice)
+                self._alerts.put("info", alert_kind, _ALERT_SUBJECT, text, advice)
 
 
 def _has_same_results(last_report: Report, report: Report) -> bool:
@@ -77,7 +77,7 @@ def _has_same_results(last_report: Report, report: Report) -> bool:
     return is_same_list and last_report.votes == report.votes
 
 
-def _find_shallow_checks(report: Report, lbs: Collection[LoadBalancer]) -> _Findings:
+def _find_shallow_checks(report: Report, lbs: Collection[LoadBalancer]) -> _ShallowChecks:
     """Return the checks in a report that pass without reaching the application.
 
     A site with ``options-path`` is left out even while that check fails or has not started yet,
@@ -87,27 +87,27 @@ def _find_shallow_checks(report: Report, lbs: Collection[LoadBalancer]) -> _Find
         return frozenset()
     monitors = report.monitors.monitors
     covered_sites = {
-        _site(s.monitor) for lb in lbs if lb.visits.options_path for s in lb.visits.servers
-    } - {_site(monitors[i]) for i in report.origins if is_options_check(monitors[i])}
+        _site_key(s.monitor) for lb in lbs if lb.visits.options_path for s in lb.visits.servers
+    } - {_site_key(monitors[i]) for i in report.origins if is_options_check(monitors[i])}
     return frozenset(
-        (note, monitors[i])
-        for i, note in report.origins.items()
+        (origin_note, monitors[i])
+        for i, origin_note in report.origins.items()
         if report.votes[i] == UP
-        and _site(monitors[i]) not in covered_sites
-        and not _is_reached_by_another_check(report, i)
+        and _site_key(monitors[i]) not in covered_sites
+        and not _another_check_reaches_app(report, i)
     )
 
 
-def _site(monitor: Monitor) -> tuple[str, str | None]:
+def _site_key(monitor: Monitor) -> tuple[str, str | None]:
     return monitor.host, monitor.host_header
 
 
-def _is_reached_by_another_check(report: Report, index: int) -> bool:
+def _another_check_reaches_app(report: Report, monitor_index: int) -> bool:
     """Return whether another HTTP check with the same address, port and Host header passes and
     appears to reach the application.
     """
     monitor_list = report.monitors
-    monitor = monitor_list.monitors[index]
+    monitor = monitor_list.monitors[monitor_index]
     return any(
         report.votes[i := monitor_list.index_of[other_index]] == UP and i not in report.origins
         for other_index in monitor_list.by_host_port[monitor.host, monitor.port]

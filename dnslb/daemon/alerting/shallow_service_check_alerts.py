@@ -44,7 +44,7 @@ The key is the kind of reason that a check reports, and also the alert's kind.
 """
 
 
-class ServiceCheckNotices:
+class ServiceCheckAlerts:
     """Raises ``info`` alerts for service checks that pass but could not fully test the server, such
     as when the login was refused. There is one alert for each cause.
     """
@@ -64,20 +64,20 @@ class ServiceCheckNotices:
             for i, reason in report.reasons.items()
             if reason.kind in _NOTICE_TEXTS and report.votes[i] == UP and monitors[i].service
         )
-        seen = {**self._warnings_by_agent, report.agent: warnings}
-        seen = {agent: entries for agent, entries in seen.items() if entries and agent in agents}
-        if seen == self._warnings_by_agent:
+        state = {**self._warnings_by_agent, report.agent: warnings}
+        state = {agent: entries for agent, entries in state.items() if entries and agent in agents}
+        if state == self._warnings_by_agent:
             return
-        self._warnings_by_agent = seen
-        for kind, (sentence, step) in _NOTICE_TEXTS.items():
-            if errors := {
-                url: e for entries in seen.values() for of, url, e in sorted(entries) if of == kind
+        self._warnings_by_agent = state
+        for kind, (template, next_step) in _NOTICE_TEXTS.items():
+            if error_by_url := {
+                url: e for entries in state.values() for k, url, e in sorted(entries) if k == kind
             }:
-                urls = sorted(errors)
+                urls = sorted(error_by_url)
                 # Quote one error, and name only the endpoints that return it.
                 if kind == "service-error":
-                    urls = [url for url in urls if errors[url] == errors[urls[0]]]
-                text = sentence.format(endpoints=join_limited(urls, 3), error=errors[urls[0]])
-                self._alerts.put("info", Kind(kind), "health checks", text, step)
+                    urls = [url for url in urls if error_by_url[url] == error_by_url[urls[0]]]
+                text = template.format(endpoints=join_limited(urls, 3), error=error_by_url[urls[0]])
+                self._alerts.put("info", Kind(kind), "health checks", text, next_step)
             else:
                 self._alerts.clear(Kind(kind))

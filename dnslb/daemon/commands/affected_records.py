@@ -28,7 +28,7 @@ class Record(NamedTuple):
     is_published: bool | None
     """None while the name's records are unknown."""
     ttl: int
-    view: LoadBalancerView | None = None
+    lb_view: LoadBalancerView | None = None
     """None if the name is no longer configured."""
     endpoints: tuple[EndpointView, ...] = ()
     """The name's endpoints that have the address."""
@@ -39,15 +39,15 @@ class Record(NamedTuple):
 
     @property
     def is_wanted(self) -> bool:
-        return self.view is not None and self.address in self.view.desired
+        return self.lb_view is not None and self.address in self.lb_view.desired
 
 
-def with_all_names(status: Status, reply: RespondToCommand) -> RespondToCommand:
+def add_affected_names(status: Status, reply: RespondToCommand) -> RespondToCommand:
     """Extend ``reply`` to every name that has one of its addresses in DNS, or recently had."""
     addresses = frozenset(reply.addresses)
     names = {name for name, _ in _known_name_address_pairs(status, addresses)}
-    views = status.loadbalancers.values()
-    names.update(view.name for view in views if not addresses.isdisjoint(view.published or ()))
+    lb_views = status.loadbalancers.values()
+    names.update(lb.name for lb in lb_views if not addresses.isdisjoint(lb.published or ()))
     return replace(reply, lbs=(*reply.lbs, *sorted(names.difference(reply.lbs))))
 
 
@@ -55,31 +55,31 @@ def with_wait_names(status: Status, command: Command, reply: RespondToCommand) -
     """Return ``reply`` with the names to wait for. A URL, a port or ``--lb`` limits them."""
     selector = normalize_selector(command.subjects[0])
     is_unscoped = command.lb is None and (selector in reply.addresses or site_in(selector))
-    return with_all_names(status, reply) if command.kind == "drain" and is_unscoped else reply
+    return add_affected_names(status, reply) if command.kind == "drain" and is_unscoped else reply
 
 
 def affected_records(status: Status, reply: RespondToCommand) -> Iterator[Record]:
     """Yield the records of the addresses in ``reply`` at the names in it."""
-    traces = _known_name_address_pairs(status, frozenset(reply.addresses))
+    known_keys = _known_name_address_pairs(status, frozenset(reply.addresses))
     for name in reply.lbs:
-        view, by_address = status.loadbalancers.get(name), dict[str, list[EndpointView]]()
-        for entry in view.endpoints if view else ():
-            by_address.setdefault(entry.endpoint.address, []).append(entry)
+        lb, by_address = status.loadbalancers.get(name), dict[str, list[EndpointView]]()
+        for endpoint_view in lb.endpoints if lb else ():
+            by_address.setdefault(endpoint_view.endpoint.address, []).append(endpoint_view)
         for address in reply.addresses:
-            if view is None:
-                yield from _released(status, name, address) if (name, address) in traces else ()
+            if lb is None:
+                yield from _released(status, name, address) if (name, address) in known_keys else ()
                 continue
-            is_in_dns = None if view.published is None else address in view.published
-            if is_in_dns or address in by_address or (name, address) in traces:
+            is_in_dns = None if lb.published is None else address in lb.published
+            if is_in_dns or address in by_address or (name, address) in known_keys:
                 endpoints = tuple(by_address.get(address, ()))
-                yield Record(name, address, view.zone or "", is_in_dns, view.ttl, view, endpoints)
+                yield Record(name, address, lb.zone or "", is_in_dns, lb.ttl, lb, endpoints)
 
 
 def _released(status: Status, name: str, address: str) -> Iterator[Record]:
     """Yield the record at a name that is not configured, unless dnslb has given it up."""
-    key = RRsetKey(name, rtype_of(address))
-    writes = (c for c in status.changes if c.key == key and c.applied_wall is not None)
-    if (rrset := status.released_rrsets.get(key)) is not None:
+    rrset_key = RRsetKey(name, rtype_of(address))
+    writes = (c for c in status.changes if c.key == rrset_key and c.applied_wall is not None)
+    if (rrset := status.released_rrsets.get(rrset_key)) is not None:
         yield Record(name, address, rrset.zone, address in rrset.addresses, rrset.ttl)
     elif (last_write := next(writes, None)) is not None and address not in last_write.after:
         yield Record(name, address, last_write.zone, False, last_write.ttl_before)
@@ -87,11 +87,11 @@ def _released(status: Status, name: str, address: str) -> Iterator[Record]:
 
 def _known_name_address_pairs(status: Status, addresses: frozenset[str]) -> set[tuple[str, str]]:
     """Return each name and address that has an override, a recent change or a released record."""
-    seen: list[tuple[str, Iterable[str]]]
-    seen = [(change.key.name, (*change.before, *change.after)) for change in status.changes]
-    seen += [(key.name, rrset.addresses) for key, rrset in status.released_rrsets.items()]
-    for key, withdrawn in status.withdrawn.items():
-        seen += [(key.name, (address,)) for address, expiry in withdrawn if expiry > status.at.wall]
-    seen += [(name, (address,)) for name, address, _, _ in status.released_addresses]
-    traces = {(name, value) for name, values in seen for value in addresses.intersection(values)}
-    return traces.union(pair for pair in status.operator.by_address if pair[1] in addresses)
+    rows: list[tuple[str, Iterable[str]]]
+    rows = [(change.key.name, (*change.before, *change.after)) for change in status.changes]
+    rows += [(key.name, rrset.addresses) for key, rrset in status.released_rrsets.items()]
+    for key, expiries in status.withdrawn.items():
+        rows += [(key.name, (address,)) for address, expiry in expiries if expiry > status.at.wall]
+    rows += [(name, (address,)) for name, address, _, _ in status.released_addresses]
+    pairs = {(name, value) for name, values in rows for value in addresses.intersection(values)}
+    return pairs.union(pair for pair in status.operator.by_address if pair[1] in addresses)

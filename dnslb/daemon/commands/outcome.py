@@ -18,7 +18,7 @@ from dnslb.decide.status.alerts.changes import SINGLE_NAME_KINDS
 from dnslb.decide.status.zone_view import TRANSIENT_BLOCK_TEXTS
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.site_names import site_in
-from dnslb.model.names import longest_zone, to_qualified_name
+from dnslb.model.names import most_specific_zone, to_qualified_name
 from dnslb.model.operator_commands import ANY_SCOPE, Command
 from dnslb.model.views.status import (
     ChangeView,
@@ -34,7 +34,7 @@ AddressesByLb = Mapping[str, tuple[str, ...] | None]
 
 
 def published_addresses(status: Status) -> AddressesByLb:
-    return {name: view.published for name, view in status.loadbalancers.items()}
+    return {name: lb_view.published for name, lb_view in status.loadbalancers.items()}
 
 
 def is_settled(
@@ -51,20 +51,20 @@ def is_settled(
     """
     if command.kind == "pause":
         scope = command.subjects[0] if command.subjects else ANY_SCOPE
-        return not any(status.zones[zone].in_flight for zone in _zones_of(status, scope))
+        return not any(status.zones[zone].in_flight for zone in _selected_zones(status, scope))
     if command.kind == "sync":
         zones = [status.zones[name] for name in _synced_zones(status, command)]
-        is_read = all(_has_sync_finished(zone, since_wall) for zone in zones)
-        return is_read and _IN_PROGRESS_TEXT not in _sync_obstacles(status, command)
+        is_sync_finished = all(_has_sync_finished(zone, since_wall) for zone in zones)
+        return is_sync_finished and _IN_PROGRESS_TEXT not in _sync_obstacles(status, command)
     if command.kind == "release" and command.delete:
         pending_names = [name for name in reply.lbs if name in status.released]
-        return all(why_not_deleted(status, name) for name in pending_names)
+        return all(deletion_blocker(status, name) for name in pending_names)
     if command.kind == "clear" and any(
         entry.verdict.state == "up" and (entry.settles_wall or math.inf) < since_wall + timeout_s
         for entry in endpoints_awaiting_recovery(status, reply)
     ):
         return False
-    return all(_why_out_of_sync(status, name) != _IN_PROGRESS_TEXT for name in reply.lbs)
+    return all(_out_of_sync_reason(status, name) != _IN_PROGRESS_TEXT for name in reply.lbs)
 
 
 def endpoints_awaiting_recovery(status: Status, reply: RespondToCommand) -> Iterator[EndpointView]:
@@ -72,13 +72,13 @@ def endpoints_awaiting_recovery(status: Status, reply: RespondToCommand) -> Iter
     yet.
     """
     for name in reply.lbs:
-        view = status.loadbalancers.get(name)
-        if view is None or view.frozen is not None:
+        lb_view = status.loadbalancers.get(name)
+        if lb_view is None or lb_view.frozen is not None:
             continue
-        for entry in view.endpoints:
-            is_targeted = entry.endpoint.address in reply.addresses and entry.override is None
-            if is_targeted and not entry.published and entry.counts_as in ("dead", "unknown"):
-                yield entry
+        for endpoint in lb_view.endpoints:
+            is_targeted = endpoint.endpoint.address in reply.addresses and endpoint.override is None
+            if is_targeted and not endpoint.published and endpoint.counts_as in ("dead", "unknown"):
+                yield endpoint
 
 
 def describe_result(
@@ -100,7 +100,7 @@ def describe_result(
     if command.kind == "sync":
         return tuple(_describe_sync(status, command, since_wall))
     if command.kind == "resume":
-        return tuple(_describe_resumed(status))
+        return tuple(_describe_resumed_changes(status))
     if command.kind == "release":
         deleted_names = [name for name in reply.lbs if name not in status.released]
         pending_names = [name for name in reply.lbs if name in status.released]
@@ -108,17 +108,17 @@ def describe_result(
             *(f"the records of {name} were deleted" for name in deleted_names),
             *(
                 f"the records of {name} are not deleted yet: "
-                f"{why_not_deleted(status, name) or _IN_PROGRESS_TEXT}"
+                f"{deletion_blocker(status, name) or _IN_PROGRESS_TEXT}"
                 for name in pending_names
             ),
         )
     if command.kind in _OVERRIDE_COMMANDS and site_in(command.subjects[0]) is not None:
         return tuple(_describe_site(dns_before, status, reply))
     return tuple(
-        sentence
+        line
         for name in reply.lbs
         for address in reply.addresses
-        if (sentence := _describe_address(dns_before, status, command, name, address)) is not None
+        if (line := _describe_address(dns_before, status, command, name, address)) is not None
     )
 
 
@@ -131,55 +131,55 @@ _OVERRIDE_COMMANDS = ("drain", "force-up", "force-down", "clear")
 def _describe_address(
     old_dns: AddressesByLb, status: Status, command: Command, name: str, address: str
 ) -> str | None:
-    view = status.loadbalancers.get(name)
-    was, withdraws = address in (old_dns.get(name) or ()), command.kind in ("drain", "force-down")
-    is_listed = view is not None and any(e.endpoint.address == address for e in view.endpoints)
-    if view is None or not (is_listed or (was and withdraws)):
+    lb = status.loadbalancers.get(name)
+    was, is_removal = address in (old_dns.get(name) or ()), command.kind in ("drain", "force-down")
+    is_configured = lb is not None and any(e.endpoint.address == address for e in lb.endpoints)
+    if lb is None or not (is_configured or (was and is_removal)):
         return None
-    if view.published is None:
+    if lb.published is None:
         return f"the current DNS records of {name} are not known yet{_reason(status, name)}"
-    label, is_desired = address.removesuffix("."), address in view.desired
-    if has_unconfirmed_write(status, view) and is_desired == (address in view.published):
+    label, is_desired = address.removesuffix("."), address in lb.desired
+    if has_unconfirmed_write(status, lb) and is_desired == (address in lb.published):
         return (
             f"dnslb cannot confirm yet whether {label} is in DNS for {name}{_reason(status, name)}"
         )
-    if address in view.published:
+    if address in lb.published:
         if not is_desired:
             return f"{label} is still in DNS for {name}{_reason(status, name)}"
-        return _describe_selected(view, command, address, was_published=was)
+        return _describe_selected_address(lb, command, address, was_published=was)
     if is_desired:
         return f"{label} is not yet in DNS for {name}{_reason(status, name)}"
     if was:
         return f"{label} was withdrawn from DNS for {name}"
-    if withdraws:
+    if is_removal:
         state_phrase = "is" if old_dns.get(name) is None else "was already"
         return f"{label} {state_phrase} out of DNS for {name}"
-    return f"{label} stays out of DNS for {name}: {_why_not_desired(view, address)}"
+    return f"{label} stays out of DNS for {name}: {_exclusion_reason(lb, address)}"
 
 
-def _describe_selected(
-    view: LoadBalancerView, command: Command, address: str, *, was_published: bool
+def _describe_selected_address(
+    lb_view: LoadBalancerView, command: Command, address: str, *, was_published: bool
 ) -> str:
     """Describe an address that is in DNS, and is meant to be."""
-    label, name = address.removesuffix("."), view.name
+    display_address, name = address.removesuffix("."), lb_view.name
     if command.kind in ("drain", "force-down"):
-        reason = view.sentence
-        if view.rule == "keep":
+        reason = lb_view.sentence
+        if lb_view.rule == "keep":
             reason = "every endpoint is down or drained, so it is the last resort"
-        reason += _switch_advice(view)
-        return f"{label} stays in DNS for {name} despite the {command.kind}: {reason}"
-    text = f"{label} {'is still' if was_published else 'is now'} in DNS for {name}"
-    matches = (entry for entry in view.endpoints if entry.endpoint.address == address)
-    if all(entry.counts_as == "dead" for entry in matches):
+        reason += _cname_switch_advice(lb_view)
+        return f"{display_address} stays in DNS for {name} despite the {command.kind}: {reason}"
+    text = f"{display_address} {'is still' if was_published else 'is now'} in DNS for {name}"
+    endpoint_views = (e for e in lb_view.endpoints if e.endpoint.address == address)
+    if all(endpoint_view.counts_as == "dead" for endpoint_view in endpoint_views):
         return f"{text}, although it is down; see dnslbctl why {name}"
     return text
 
 
-def _switch_advice(view: LoadBalancerView) -> str:
+def _cname_switch_advice(lb_view: LoadBalancerView) -> str:
     """Return the command that moves a CNAME to a standby of unknown health; "" if there is none."""
     standbys = [
         entry.endpoint
-        for entry in view.endpoints
+        for entry in lb_view.endpoints
         if entry.endpoint.monitor.cname and entry.counts_as == "unknown" and entry.override is None
     ]
     if not standbys:
@@ -192,22 +192,22 @@ def _describe_site(before: AddressesByLb, status: Status, reply: RespondToComman
     """Yield the result of a site-wide command: how many addresses changed, and where DNS still
     differs.
     """
-    site = frozenset(reply.addresses)
+    site_addrs = frozenset(reply.addresses)
     counts: Counter[tuple[bool, str]] = Counter()
     names_by_reason: dict[str, list[str]] = {}
     for name in reply.lbs:
-        view = status.loadbalancers.get(name)
-        if view is None:
+        lb_view = status.loadbalancers.get(name)
+        if lb_view is None:
             continue
-        old_addresses, now = set(before.get(name) or ()), set(view.published or ())
+        old_addresses, now = set(before.get(name) or ()), set(lb_view.published or ())
         # The command can also change other addresses, such as a standby or a last resort.
-        is_known = before.get(name) is not None and view.published is not None
-        for address in old_addresses ^ now if is_known else (old_addresses ^ now) & site:
-            counts[address in site, "added to" if address in now else "withdrawn from"] += 1
-        if reason := _why_out_of_sync(status, name):
+        is_dns_known = before.get(name) is not None and lb_view.published is not None
+        for address in old_addresses ^ now if is_dns_known else (old_addresses ^ now) & site_addrs:
+            counts[address in site_addrs, "added to" if address in now else "withdrawn from"] += 1
+        if reason := _out_of_sync_reason(status, name):
             names_by_reason.setdefault(reason, []).append(name)
-    for (is_of_site, action), count in sorted(counts.items(), reverse=True):
-        suffix = "" if is_of_site else " outside this site"
+    for (is_site_address, action), count in sorted(counts.items(), reverse=True):
+        suffix = "" if is_site_address else " outside this site"
         yield f"{plural(count, 'address', 'addresses')}{suffix} {action} DNS"
     if not (counts or names_by_reason):
         yield "no DNS change was needed"
@@ -215,86 +215,86 @@ def _describe_site(before: AddressesByLb, status: Status, reply: RespondToComman
         yield f"DNS has not been updated for {join_limited(names)}: {reason}"
 
 
-def _why_not_desired(view: LoadBalancerView, address: str) -> str:
+def _exclusion_reason(lb_view: LoadBalancerView, address: str) -> str:
     """Explain why one of the load balancer's addresses is not among its desired records."""
-    endpoint_view = next(e for e in view.endpoints if e.endpoint.address == address)
+    endpoint_view = next(e for e in lb_view.endpoints if e.endpoint.address == address)
     if endpoint_view.override is None or endpoint_view.override.kind != "force-up":
         return endpoint_view.reason
     if endpoint_view.counts_as != "living" and endpoint_view.endpoint.monitor.cname is not None:
         return "force-up applies only to a target that the agents can resolve"
-    return view.sentence
+    return lb_view.sentence
 
 
 def _reason(status: Status, name: str) -> str:
-    reason = _why_out_of_sync(status, name)
+    reason = _out_of_sync_reason(status, name)
     return f": {reason}" if reason else ""
 
 
-def _why_out_of_sync(status: Status, name: str) -> str | None:
+def _out_of_sync_reason(status: Status, name: str) -> str | None:
     """Return why the records of ``name`` differ from the desired ones, or None if they match."""
-    view = status.loadbalancers.get(name)
-    if view is None:
+    lb_view = status.loadbalancers.get(name)
+    if lb_view is None:
         return None
-    is_in_sync = view.published is not None and set(view.published) == set(view.desired)
-    if is_in_sync and not has_unconfirmed_write(status, view):
+    is_in_sync = lb_view.published is not None and set(lb_view.published) == set(lb_view.desired)
+    if is_in_sync and not has_unconfirmed_write(status, lb_view):
         return None
-    if (reason := why_stopped(status, view)) is not None:
+    if (reason := stop_reason(status, lb_view)) is not None:
         return reason
-    change = _blocking_change(status, view)
+    change = _blocking_change(status, lb_view)
     if change is not None and change.state == "held":
-        return why_held(change)
-    zone = status.zones.get(view.zone or "")
-    if zone is not None and zone.error is not None and _is_affected(zone, view):
+        return held_change_reason(change)
+    zone = status.zones.get(lb_view.zone or "")
+    if zone is not None and zone.error is not None and _is_blocked_by_zone_error(zone, lb_view):
         return zone.error
     if change is not None and change.state == "failed" and not (zone and name in zone.refused):
         return change.error or "the write failed"
     if status.gate is not None:
         return status.gate
-    if view.zone is None:
+    if lb_view.zone is None:
         return "dnslb has not found the name's zone at the provider"
     return _unmanaged_reason(status, name) or _IN_PROGRESS_TEXT
 
 
-def _is_affected(zone: ZoneView, view: LoadBalancerView) -> bool:
+def _is_blocked_by_zone_error(zone: ZoneView, lb_view: LoadBalancerView) -> bool:
     """Return whether the zone's error holds up all changes of the load balancer."""
-    if view.name not in zone.refused or view.name in zone.unconfirmed_names:
+    if lb_view.name not in zone.refused or lb_view.name in zone.unconfirmed_names:
         return not zone.refused
-    published, desired = set(view.published or ()), set(view.desired)
+    published_addrs, desired_addrs = set(lb_view.published or ()), set(lb_view.desired)
     # A withdrawal is tried first; other addresses may not have had their turn yet.
-    next_change = published - desired or desired - published
-    return next_change <= zone.refused_addresses.get(view.name, next_change)
+    pending_addrs = published_addrs - desired_addrs or desired_addrs - published_addrs
+    return pending_addrs <= zone.refused_addresses.get(lb_view.name, pending_addrs)
 
 
-def has_unconfirmed_write(status: Status, view: LoadBalancerView) -> bool:
+def has_unconfirmed_write(status: Status, lb_view: LoadBalancerView) -> bool:
     """Return whether a write with an unknown outcome may still change this name's records."""
-    zone = status.zones.get(view.zone or "")
-    return zone is not None and view.name in zone.unconfirmed_names
+    zone = status.zones.get(lb_view.zone or "")
+    return zone is not None and lb_view.name in zone.unconfirmed_names
 
 
-def why_stopped(status: Status, view: LoadBalancerView) -> str | None:
+def stop_reason(status: Status, lb_view: LoadBalancerView) -> str | None:
     """Return why the load balancer is frozen or paused, or None if it is neither."""
-    if view.frozen is not None:
-        return f"the load balancer is frozen ({view.frozen})"
-    return _why_paused(status, view.zone or "", view.name)
+    if lb_view.frozen is not None:
+        return f"the load balancer is frozen ({lb_view.frozen})"
+    return _pause_reason(status, lb_view.zone or "", lb_view.name)
 
 
-def why_held(change: ChangeView) -> str:
+def held_change_reason(change: ChangeView) -> str:
     """Return why a held change is not applied: it was rejected, or it awaits approval."""
     if change.dropped:
         return f"an operator rejected change {change.id}; see dnslbctl changes"
     return f"change {change.id} is held for approval; see dnslbctl changes"
 
 
-def why_not_deleted(status: Status, name: str) -> str | None:
+def deletion_blocker(status: Status, name: str) -> str | None:
     """Return what blocks the deletion of a released name's records, or None if nothing does."""
     if (reason := _unmanaged_reason(status, name)) is not None:
         return reason
-    zone = status.zones.get(longest_zone(name, status.zones) or "")
+    zone = status.zones.get(most_specific_zone(name, status.zones) or "")
     if zone is None:
         return "dnslb has not found the name's zone at the provider"
     if zone.error is not None:
         return zone.error
-    return _why_paused(status, zone.name, name)
+    return _pause_reason(status, zone.name, name)
 
 
 def _unmanaged_reason(status: Status, name: str) -> str | None:
@@ -304,42 +304,42 @@ def _unmanaged_reason(status: Status, name: str) -> str | None:
     )
 
 
-def _why_paused(status: Status, zone: str, name: str) -> str | None:
-    if not (pauses := status.pauses_on(zone, name)):
+def _pause_reason(status: Status, zone: str, name: str) -> str | None:
+    if not (pauses := status.pauses_covering(zone, name)):
         return None
     pause = pauses[0]
-    step = f"dnslbctl resume {pause.scope}".strip()
-    return f'updates are paused by {pause.by} (reason "{pause.reason}"); to resume, run {step}'
+    command = f"dnslbctl resume {pause.scope}".strip()
+    return f'updates are paused by {pause.by} (reason "{pause.reason}"); to resume, run {command}'
 
 
-def _blocking_change(status: Status, view: LoadBalancerView) -> ChangeView | None:
+def _blocking_change(status: Status, lb_view: LoadBalancerView) -> ChangeView | None:
     """Return the newest held change, or else the newest failed one, that blocks the desired
     records.
 
     Changes that add an address that is not yet desired are ignored.
     """
-    candidates = [
+    candidate_changes = [
         change
         for change in status.changes
-        if change.key.name == view.name
-        and frozenset(change.after).difference(change.before).issubset(view.desired)
+        if change.key.name == lb_view.name
+        and frozenset(change.after).difference(change.before).issubset(lb_view.desired)
     ]
     for state in ("held", "failed"):
-        matches = [change for change in candidates if change.state == state]
-        if matches:
-            return max(matches, key=lambda change: change.created_wall)
+        matching_changes = [change for change in candidate_changes if change.state == state]
+        if matching_changes:
+            return max(matching_changes, key=lambda change: change.created_wall)
     return None
 
 
 # -------------------------------------------------------------------------------------- zones
 
-_REPAIRS_MAX = 10
+_DETAIL_LINES_MAX = 10
 _REPORTED_KINDS = SINGLE_NAME_KINDS | {Kind.ZONE_ERROR}
 """The kinds of alerts whose cause the result of a zone's sync already gives."""
 
 
 def _synced_zones(status: Status, command: Command) -> list[str]:
-    return sorted({zone for s in command.subjects or ("",) for zone in _zones_of(status, s)})
+    return sorted({zone for s in command.subjects or ("",) for zone in _selected_zones(status, s)})
 
 
 def is_sync_clean(status: Status, command: Command) -> bool:
@@ -351,8 +351,8 @@ def is_sync_clean(status: Status, command: Command) -> bool:
 def _sync_obstacles(status: Status, command: Command) -> set[str]:
     """Return the reasons why names in the synced zones differ from their desired records."""
     zones = frozenset(_synced_zones(status, command))
-    names = (name for name, view in status.loadbalancers.items() if view.zone in zones)
-    return {reason for name in names if (reason := _why_out_of_sync(status, name))}
+    names = (name for name, lb_view in status.loadbalancers.items() if lb_view.zone in zones)
+    return {reason for name in names if (reason := _out_of_sync_reason(status, name))}
 
 
 def _critical_alerts(status: Status, command: Command) -> list[StatusAlert]:
@@ -362,7 +362,7 @@ def _critical_alerts(status: Status, command: Command) -> list[StatusAlert]:
         alert
         for alert in status.attention
         if alert.severity == "critical"
-        and longest_zone(alert.subject.partition(" ")[0], status.zones) not in other_zones
+        and most_specific_zone(alert.subject.partition(" ")[0], status.zones) not in other_zones
     ]
 
 
@@ -373,11 +373,11 @@ def _has_sync_finished(zone: ZoneView, since_wall: float) -> bool:
     """
     if (zone.failed_wall or 0.0) >= since_wall:
         return True
-    is_read = (zone.last_read_wall or 0.0) >= since_wall
-    return is_read and (zone.error is None or zone.blocked not in (None, *TRANSIENT_BLOCK_TEXTS))
+    was_reread = (zone.last_read_wall or 0.0) >= since_wall
+    return was_reread and (zone.error is None or zone.blocked not in (None, *TRANSIENT_BLOCK_TEXTS))
 
 
-def _zones_of(status: Status, subject: str) -> list[str]:
+def _selected_zones(status: Status, subject: str) -> list[str]:
     """Return the zones that ``subject`` selects: a zone, a load balancer's zone, or all zones if it
     is empty.
     """
@@ -389,17 +389,17 @@ def _zones_of(status: Status, subject: str) -> list[str]:
         return []
     if zones := status.matching_names(scope, status.zones):
         return zones
-    views = (
+    lb_views = (
         status.loadbalancers[name] for name in status.matching_names(scope, status.loadbalancers)
     )
-    return [view.zone for view in views if view.zone is not None and view.zone in status.zones]
+    return [lb.zone for lb in lb_views if lb.zone is not None and lb.zone in status.zones]
 
 
 def _describe_sync(status: Status, command: Command, since_wall: float) -> Iterator[str]:
     """Yield the results of all synced zones, without scanning all names and changes for each."""
     views: defaultdict[str | None, list[LoadBalancerView]] = defaultdict(list)
-    for view in status.loadbalancers.values():
-        views[view.zone].append(view)
+    for lb_view in status.loadbalancers.values():
+        views[lb_view.zone].append(lb_view)
     drifts: defaultdict[str, list[ChangeView]] = defaultdict(list)
     for change in status.changes:
         if change.cause == "drift" and change.before != change.after:
@@ -408,40 +408,41 @@ def _describe_sync(status: Status, command: Command, since_wall: float) -> Itera
         yield from _describe_zone(status, status.zones[name], views[name], drifts[name], since_wall)
     alerts = _critical_alerts(status, command)
     alerts = [alert for alert in alerts if not (alert.part_of or alert.kind in _REPORTED_KINDS)]
-    yield from (f"critical: {alert.sentence}" for alert in alerts[:_REPAIRS_MAX])
-    if len(alerts) > _REPAIRS_MAX:
+    yield from (f"critical: {alert.sentence}" for alert in alerts[:_DETAIL_LINES_MAX])
+    if len(alerts) > _DETAIL_LINES_MAX:
         yield f"{len(alerts)} critical alerts in all; see dnslbctl status"
 
 
 def _describe_zone(
     status: Status,
     zone: ZoneView,
-    views: Iterable[LoadBalancerView],
-    drifts: Iterable[ChangeView],
+    lb_views: Iterable[LoadBalancerView],
+    drift_changes: Iterable[ChangeView],
     since_wall: float,
 ) -> Iterator[str]:
     """Yield the result of a zone's sync, and what happens to the names that are out of sync.
 
-    ``views`` has the zone's load balancers, and ``drifts`` its changes that revert external ones.
+    ``lb_views`` has the zone's load balancers, and ``drift_changes`` its changes that revert
+    external ones.
     """
     if zone.error is not None:
         yield f"the sync of zone {zone.name} failed: {zone.error}"
         return
     names_by_reason: dict[str, list[str]] = {}
-    for view in views:
-        if reason := _why_out_of_sync(status, view.name):
-            names_by_reason.setdefault(reason, []).append(view.name)
+    for lb_view in lb_views:
+        if reason := _out_of_sync_reason(status, lb_view.name):
+            names_by_reason.setdefault(reason, []).append(lb_view.name)
     updating_names = set(names_by_reason.pop(_IN_PROGRESS_TEXT, ()))
     repairs = [
         change
-        for change in drifts
+        for change in drift_changes
         if (change.applied_wall or 0.0) >= since_wall
         or (change.state in ("pending", "applying") and change.key.name in updating_names)
     ]
     sync_note = " and is now in sync" if repairs else " and is in sync"
     yield f"zone {zone.name} was re-read{'' if names_by_reason or updating_names else sync_note}"
-    yield from map(_describe_repair, repairs[:_REPAIRS_MAX])
-    if len(repairs) > _REPAIRS_MAX:
+    yield from map(_describe_repair, repairs[:_DETAIL_LINES_MAX])
+    if len(repairs) > _DETAIL_LINES_MAX:
         yield f"{len(repairs)} records in all were changed outside dnslb; see dnslbctl changes"
     if other_names := sorted(updating_names - {change.key.name for change in repairs}):
         yield f"dnslb is updating {join_limited(other_names)} to the desired records"
@@ -456,18 +457,18 @@ def _describe_repair(change: ChangeView) -> str:
     """Describe how dnslb restores a record that was changed externally."""
     additions = [value.removesuffix(".") for value in change.after if value not in change.before]
     withdrawals = [value.removesuffix(".") for value in change.before if value not in change.after]
-    is_done = change.applied_wall is not None
-    add_verb, withdraw_verb = ("added", "withdrew") if is_done else ("adding", "withdrawing")
+    is_applied = change.applied_wall is not None
+    add_verb, withdraw_verb = ("added", "withdrew") if is_applied else ("adding", "withdrawing")
     actions = ((add_verb, additions), (withdraw_verb, withdrawals))
-    steps = "; ".join(f"{action} {join_limited(values)}" for action, values in actions if values)
-    text = f"{change.key} was changed outside dnslb; {'restored' if is_done else 'restoring'} it"
-    return f"{text} ({steps})" if steps else text
+    summary = "; ".join(f"{action} {join_limited(values)}" for action, values in actions if values)
+    text = f"{change.key} was changed outside dnslb; {'restored' if is_applied else 'restoring'} it"
+    return f"{text} ({summary})" if summary else text
 
 
-def _describe_resumed(status: Status) -> Iterable[str]:
+def _describe_resumed_changes(status: Status) -> Iterable[str]:
     """Yield a line for each DNS change that will be written now that the pause has ended."""
     for change in status.changes:
-        is_paused = status.pauses_on(change.zone, change.key.name)
-        if change.state in ("pending", "applying") and not is_paused:
+        pauses = status.pauses_covering(change.zone, change.key.name)
+        if change.state in ("pending", "applying") and not pauses:
             new_values = ", ".join(value.removesuffix(".") for value in change.after)
             yield f"{change.key} will be {f'set to {new_values}' if new_values else 'deleted'}"

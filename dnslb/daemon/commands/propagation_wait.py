@@ -13,8 +13,8 @@ from itertools import takewhile
 from dnslb.advice.proxied_names import PROXY_SETTLE_S
 from dnslb.api.text import join_limited
 from dnslb.config.syntax.value_parsing import format_duration
-from dnslb.daemon.commands.affected_records import Record, affected_records, with_all_names
-from dnslb.daemon.commands.outcome import why_held, why_not_deleted, why_stopped
+from dnslb.daemon.commands.affected_records import Record, add_affected_names, affected_records
+from dnslb.daemon.commands.outcome import deletion_blocker, held_change_reason, stop_reason
 from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.decide.selection.overrides import effective_override, find_override
 from dnslb.decide.status import explanations
@@ -29,7 +29,7 @@ from dnslb.model.views.status import ChangeView, LoadBalancerView, Status
 _LONGER_DRAIN_ADVICE = "drain it again with a longer --for"
 
 
-def why_blocked(status: Status, command: Command, reply: RespondToCommand) -> str | None:
+def blocking_reason(status: Status, command: Command, reply: RespondToCommand) -> str | None:
     """Return why the command cannot take effect without operator action, or None if waiting can
     help.
     """
@@ -39,14 +39,14 @@ def why_blocked(status: Status, command: Command, reply: RespondToCommand) -> st
             "addresses to wait for; check DNS and wait out the TTL yourself"
         )
     reasons = (
-        _why_record_blocked(status, command, record) for record in _records(status, command, reply)
+        _record_block_reason(status, command, record) for record in _records(status, command, reply)
     )
     return next(filter(None, reasons), None)
 
 
-def _why_record_blocked(status: Status, command: Command, record: Record) -> str | None:
+def _record_block_reason(status: Status, command: Command, record: Record) -> str | None:
     override, label = _override_on(status, record), record.address.removesuffix(".")
-    name, view, is_published = record.name, record.view, bool(record.is_published)
+    name, lb, is_published = record.name, record.lb_view, bool(record.is_published)
     if command.kind == "clear" and override is not None:
         return f"{label} is still {explanations.describe_override(override)}"
     site = site_in(command.subjects[0])
@@ -61,32 +61,30 @@ def _why_record_blocked(status: Status, command: Command, record: Record) -> str
             f"the drain of {label} in {name} was cleared by another command, or never covered "
             "that name; see dnslbctl overrides"
         )
-    if view is None:
+    if lb is None:
         if is_published and name not in status.operator.deletions:
-            return f"{label} is still in DNS for {explanations.describe_released(name)}"
-        msg = why_not_deleted(status, name) if is_published else None
+            return f"{label} is still in DNS for {explanations.describe_released_name(name)}"
+        msg = deletion_blocker(status, name) if is_published else None
     elif command.kind == "drain" and is_published and record.is_wanted:
-        msg = _why_kept(record, view, override)
+        msg = _why_kept(record, lb, override)
         return msg and f"{label} stays in DNS for {name}: {msg}"
     else:
-        msg = (
-            _why_stopped(status, view, record.address) if is_published != record.is_wanted else None
-        )
+        msg = _hold_reason(status, lb, record.address) if is_published != record.is_wanted else None
     return msg and f"{label} is {'still' if is_published else 'not yet'} in DNS for {name}: {msg}"
 
 
-def _why_kept(record: Record, view: LoadBalancerView, override: Override | None) -> str | None:
+def _why_kept(record: Record, lb_view: LoadBalancerView, override: Override | None) -> str | None:
     """Return why a name selects a drained address, and the next step; None if that may pass."""
-    if view.frozen is not None:
-        return f"the load balancer is frozen ({view.frozen}); fix that, then run dnslbctl reload"
+    if lb_view.frozen is not None:
+        return f"the load balancer is frozen ({lb_view.frozen}); fix that, then run dnslbctl reload"
     if record.endpoints and override is None:
         return f"it is not part of the site there; drain {record.address.removesuffix('.')} itself"
     if override is not None and override.kind == "force-up":
         return f"it is {explanations.describe_override(override)}; clear that override first"
     # Until the name is evaluated again, its selection does not reflect the drain.
     is_evaluated = any(e.override and not isinstance(e.override, Cordon) for e in record.endpoints)
-    if is_evaluated or not (record.endpoints or view.rule == "replacement"):
-        return f"{view.sentence}; repair or add another endpoint, then repeat the command"
+    if is_evaluated or not (record.endpoints or lb_view.rule == "replacement"):
+        return f"{lb_view.sentence}; repair or add another endpoint, then repeat the command"
     return None
 
 
@@ -110,22 +108,22 @@ def expiry(status: Status, command: Command, reply: RespondToCommand) -> float |
 
 
 def _override_on(status: Status, record: Record) -> Override | None:
-    operator, name = status.operator, record.name
-    overrides = [find_override(operator, name, entry.endpoint) for entry in record.endpoints]
-    overrides += operator.by_address.get((name, record.address), ()) if not overrides else ()
+    operator_state, name = status.operator, record.name
+    overrides = [find_override(operator_state, name, entry.endpoint) for entry in record.endpoints]
+    overrides += operator_state.by_address.get((name, record.address), ()) if not overrides else ()
     return effective_override(overrides) or next(filter(None, overrides), None)
 
 
-def _why_stopped(status: Status, view: LoadBalancerView, address: str) -> str | None:
-    if (reason := why_stopped(status, view)) is not None:
+def _hold_reason(status: Status, lb_view: LoadBalancerView, address: str) -> str | None:
+    if (reason := stop_reason(status, lb_view)) is not None:
         return reason
-    key = RRsetKey(view.name, rtype_of(address))
+    key = RRsetKey(lb_view.name, rtype_of(address))
     holds = (change for change in status.changes if change.state == "held" and change.key == key)
-    matches = (item for item in holds if (address in item.before) != (address in item.after))
-    return next(map(why_held, matches), None)
+    held_changes = (c for c in holds if (address in c.before) != (address in c.after))
+    return next(map(held_change_reason, held_changes), None)
 
 
-def effective_wall(
+def effective_at_wall(
     status: Status, command: Command, reply: RespondToCommand, since_wall: float
 ) -> float | None:
     """Return the time from which all clients see the command's effect, or None if it is not known
@@ -151,11 +149,11 @@ def effective_wall(
         if served_wall is None:
             return None
         times_wall.append(served_wall)
-        if (zone := status.zones.get(record.zone)) is not None and record.name in zone.proxied:
+        if (zone := status.zones.get(record.zone)) is not None and record.name in zone.proxied_lbs:
             times_wall.append(served_wall + (0 if is_wanted else PROXY_SETTLE_S))
         elif not is_wanted:
             times_wall += _cache_expiries(record, record_changes, served_wall)
-            times_wall += _other_expiries(status, record, served_wall)
+            times_wall += _unlogged_cache_expiries(status, record, served_wall)
     return max([*times_wall, *_released_expiries(status, reply, done)] if is_drain else times_wall)
 
 
@@ -165,12 +163,12 @@ def _released_expiries(
     """Yield upper bounds for the cache expiries at released names that ``writes`` does not show."""
     for name, address, ttl, until_wall in status.released_addresses:
         if address in reply.addresses and name in reply.lbs:
-            with_address = (c for c in writes if c.key.name == name and address in c.before)
-            if all(write.ttl_before < ttl for write in with_address):
+            address_writes = (c for c in writes if c.key.name == name and address in c.before)
+            if all(write.ttl_before < ttl for write in address_writes):
                 yield until_wall
 
 
-def _other_expiries(status: Status, record: Record, served_wall: float) -> Iterator[float]:
+def _unlogged_cache_expiries(status: Status, record: Record, served_wall: float) -> Iterator[float]:
     """Yield the cache expiries that the history of DNS changes does not show."""
     if (zone := status.zones.get(record.zone)) is not None:
         yield zone.vanished_until.get((record.name, record.address), 0.0)
@@ -190,14 +188,14 @@ def _served_since_wall(
     first.
     """
     address, is_wanted, zone = record.address, record.is_wanted, status.zones.get(record.zone)
-    if record.is_published != is_wanted or (zone is None and record.view is not None):
+    if record.is_published != is_wanted or (zone is None and record.lb_view is not None):
         return None
     if zone is not None and record.name in zone.unconfirmed_names:
         return None
     writes = [*takewhile(lambda change: (address in change.after) == is_wanted, changes)]
     if times := [write.published_wall for write in writes if write.published_wall is not None]:
         return min(times)
-    if zone is None or zone.unverified is not None or record.name in zone.proxied:
+    if zone is None or zone.unverified is not None or record.name in zone.proxied_lbs:
         return writes[-1].ended_wall if writes else since_wall
     if zone.is_answered and not zone.lagging:
         return status.at.wall if writes else max(since_wall, zone.confirmed_wall)
@@ -211,23 +209,23 @@ def _cache_expiries(
 
     Some of those responses may date from before the TTL was lowered.
     """
-    with_address = [change for change in changes if record.address in change.before]
-    yield withdrawn_wall + (with_address[0].ttl_before if with_address else record.ttl)
-    yield from (change.ended_wall + change.ttl_before for change in with_address)
+    address_changes = [change for change in changes if record.address in change.before]
+    yield withdrawn_wall + (address_changes[0].ttl_before if address_changes else record.ttl)
+    yield from (change.ended_wall + change.ttl_before for change in address_changes)
 
 
-def why_too_late(status: Status, reply: RespondToCommand, left_s: float, *, is_over: bool) -> str:
+def too_late_error(status: Status, reply: RespondToCommand, wait_s: float, *, is_over: bool) -> str:
     """Return the error message for a ``--wait`` that cannot succeed, because resolvers will cache
     the address for too long.
 
-    The cached responses expire in ``left_s``. ``is_over`` means that the drain expires before then;
+    The cached responses expire in ``wait_s``. ``is_over`` means that the drain expires before then;
     otherwise the timeout does.
     """
-    user = "the proxy may use" if _all_proxied(status, reply) else "resolvers may cache"
-    limit = f"the drain lasts; {_LONGER_DRAIN_ADVICE}" if is_over else "--timeout allows"
+    cause_text = "the proxy may use" if _are_all_proxied(status, reply) else "resolvers may cache"
+    limit_text = f"the drain lasts; {_LONGER_DRAIN_ADVICE}" if is_over else "--timeout allows"
     text = (
-        f"it is not yet safe to stop, because {user} the address for another "
-        f"{format_duration(math.ceil(left_s))}, longer than {limit}"
+        f"it is not yet safe to stop, because {cause_text} the address for another "
+        f"{format_duration(math.ceil(wait_s))}, longer than {limit_text}"
     )
     verification_gap = next(_verification_gaps(status, reply), None)
     return text if verification_gap is None else f"{text}. Also, {verification_gap}"
@@ -240,12 +238,12 @@ def describe_propagation(
     be.
     """
     gaps, notes = [*_verification_gaps(status, reply)], [*_unselected_notes(status, command, reply)]
-    if command.kind == "drain" and not _all_proxied(status, reply):
-        ending = "cached responses have expired"
+    if command.kind == "drain" and not _are_all_proxied(status, reply):
+        summary = "cached responses have expired"
         subject = "the address" if len(reply.addresses) == 1 else "these addresses"
         subject += f" for {join_limited(reply.lbs)}" if notes else ""
-        ending = ending if gaps else f"no name server returns {subject} any more, and {ending}"
-        return (*notes, *gaps, ending)
+        summary = summary if gaps else f"no name server returns {subject} any more, and {summary}"
+        return (*notes, *gaps, summary)
     return (*notes, *(gaps or ["all name servers return the updated records"]))
 
 
@@ -253,7 +251,7 @@ def _unselected_notes(status: Status, command: Command, reply: RespondToCommand)
     """Yield a line for each drained address that stays in DNS for names that were not selected."""
     if command.kind != "drain":
         return
-    records = [*affected_records(status, with_all_names(status, reply))]
+    records = [*affected_records(status, add_affected_names(status, reply))]
     for address in reply.addresses:
         if names := [r.name for r in records if r.is_published and r.address == address]:
             yield (
@@ -263,7 +261,7 @@ def _unselected_notes(status: Status, command: Command, reply: RespondToCommand)
 
 
 def _verification_gaps(status: Status, reply: RespondToCommand) -> Iterator[str]:
-    for name in _zones(status, reply):
+    for name in _affected_zones(status, reply):
         if (zone := status.zones.get(name)) is None:
             continue
         if zone.unverified is not None:
@@ -275,24 +273,24 @@ def _verification_gaps(status: Status, reply: RespondToCommand) -> Iterator[str]
                 f"dnslb cannot query some name servers of {name}, so the change was not "
                 f"verified on them: {join_limited(zone.unasked)}"
             )
-        if proxied_names := sorted(zone.proxied.intersection(reply.lbs)):
+        if proxied_names := sorted(zone.proxied_lbs.intersection(reply.lbs)):
             yield (
                 f"the change of {join_limited(proxied_names)} was verified through the "
                 "provider's API; a proxied name does not wait for a TTL"
             )
 
 
-def _all_proxied(status: Status, reply: RespondToCommand) -> bool:
-    zones = (status.zones[name] for name in _zones(status, reply) if name in status.zones)
-    return {name for zone in zones for name in zone.proxied}.issuperset(reply.lbs)
+def _are_all_proxied(status: Status, reply: RespondToCommand) -> bool:
+    zones = (status.zones[name] for name in _affected_zones(status, reply) if name in status.zones)
+    return {name for zone in zones for name in zone.proxied_lbs}.issuperset(reply.lbs)
 
 
 def describe_lagging(status: Status, reply: RespondToCommand) -> Iterator[str]:
     """Yield a line for each name server that does not serve the written records yet."""
-    for name in _zones(status, reply):
+    for name in _affected_zones(status, reply):
         zone = status.zones.get(name)
         yield from (f"{lag.server}: {lag.sentence}" for lag in (zone.lagging if zone else ()))
 
 
-def _zones(status: Status, reply: RespondToCommand) -> Iterable[str]:
+def _affected_zones(status: Status, reply: RespondToCommand) -> Iterable[str]:
     return dict.fromkeys(record.zone for record in affected_records(status, reply))

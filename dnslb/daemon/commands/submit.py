@@ -29,7 +29,7 @@ from dnslb.decide.events_and_actions import CommandReceived, Event, RespondToCom
 from dnslb.errors import CommandInDoubt, CommandRefused, InstanceStopping, WaitInterrupted
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
 from dnslb.model.balancers.loadbalancer import Endpoint
-from dnslb.model.command_stamp import Stamp, earliest
+from dnslb.model.command_stamp import Stamp, earliest_stamp
 from dnslb.model.current_time import Now
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.views.status import Status
@@ -84,14 +84,14 @@ class DaemonOperations:
     def deliver_reply(self, reply: RespondToCommand) -> None:
         """Pass the controller's reply to the waiting command, unless that has already timed out."""
         if (waiter := self._pending_commands.get(reply.ticket)) is not None:
-            event, replies = waiter
+            reply_event, replies = waiter
             replies.append(reply)
-            event.set()
+            reply_event.set()
 
     async def stamp(self, age_s: float, timeout_s: float) -> Stamp | None:
-        return self._stamp(self._clock.now().boot - age_s)
+        return self._make_stamp(self._clock.now().boot - age_s)
 
-    def _stamp(self, issued_boot: float) -> Stamp | None:
+    def _make_stamp(self, issued_boot: float) -> Stamp | None:
         status = self.status.value
         if status.lease is None:
             return None
@@ -119,47 +119,47 @@ class DaemonOperations:
                 with trio.move_on_after(CHECK_S_MAX):
                     await self.status.wait_value(lambda status: status.gate is None)
             # A command that a member of an older release forwarded has no stamp yet.
-            stamp = earliest(command.stamp, self._stamp(received_at.boot))
+            stamp = earliest_stamp(command.stamp, self._make_stamp(received_at.boot))
             reply = await self._submit(replace(command, stamp=stamp))
             if not reply.ok:
                 raise (CommandInDoubt if reply.uncertain else CommandRefused)(reply.sentence)
-            accepted = reply
+            ok_reply = reply
             if command.wait:
-                return await self._wait_propagated(
+                return await self._wait_for_propagation(
                     command, reply, dns_before, received_at, timeout_scope.deadline
                 )
             if command.kind == "clear":
-                await self._wait_checked(reply)
+                await self._wait_for_recheck(reply)
             await self.status.wait_value(
-                lambda status: is_settled(status, command, accepted, received_at.wall, timeout_s)
+                lambda status: is_settled(status, command, ok_reply, received_at.wall, timeout_s)
             )
             timeout_notes = ()
         if reply is None:
-            sentence = (
+            message = (
                 f"no response within {limit}: the command may or may not have been applied; "
                 "check dnslbctl status and dnslbctl events"
             )
-            return CommandReply(False, (sentence,))
+            return CommandReply(False, (message,))
         status = self.status.value
         if command.wait:
             reply = with_wait_names(status, command, reply)
-        detail = describe_result(dns_before, status, command, reply, received_at.wall)
+        detail_lines = describe_result(dns_before, status, command, reply, received_at.wall)
         if command.wait:
             lag_notes = waiting.describe_lagging(status, reply)
-            return CommandReply(False, (*timeout_notes, *detail, *lag_notes), waited=True)
+            return CommandReply(False, (*timeout_notes, *detail_lines, *lag_notes), waited=True)
         is_clean = None
         if command.kind == "sync":
             is_clean = not timeout_notes and is_sync_clean(self.status.value, command)
-        return CommandReply(True, (reply.sentence, *detail, *timeout_notes), clean=is_clean)
+        return CommandReply(True, (reply.sentence, *detail_lines, *timeout_notes), clean=is_clean)
 
     def _current_selector(self, subject: str) -> str:
         """Normalize a selector, replacing a check that is gone with its override's address."""
         selector, overrides = normalize_selector(subject), self.status.value.operator.overrides
         former = (entry for entry in overrides.values() if entry.has_lost_check or entry.check)
-        matches = (o for o in former if selector in Endpoint.from_id(o.check or o.endpoint).names)
-        return next((match.target for match in matches), selector)
+        matches = (o for o in former if selector in Endpoint.from_id(o.check or o.endpoint).aliases)
+        return next((override.target for override in matches), selector)
 
-    async def _wait_propagated(
+    async def _wait_for_propagation(
         self,
         command: Command,
         reply: RespondToCommand,
@@ -185,7 +185,7 @@ class DaemonOperations:
                     "repeat the command to keep waiting for DNS"
                 )
             reply = with_wait_names(status, command, reply)
-            effective_wall = waiting.effective_wall(
+            effective_wall = waiting.effective_at_wall(
                 status, command, reply, self._lease_acquired_wall
             )
             done_wall = effective_wall and min(effective_wall, done_wall or effective_wall)
@@ -193,12 +193,12 @@ class DaemonOperations:
             done_mono = math.inf if done_wall is None else arrival.mono + done_wall - arrival.wall
             if done_mono <= self._clock.now().mono:
                 break
-            blocker = waiting.why_blocked(status, command, reply)
+            blocker = waiting.blocking_reason(status, command, reply)
             if blocker is None and done_wall is not None:
                 expires_first = done_wall > (command.expires_wall or math.inf)
                 if expires_first or done_mono > deadline:
-                    left_s = max(done_mono - self._clock.now().mono, 0.0)
-                    blocker = waiting.why_too_late(status, reply, left_s, is_over=expires_first)
+                    wait_s = max(done_mono - self._clock.now().mono, 0.0)
+                    blocker = waiting.too_late_error(status, reply, wait_s, is_over=expires_first)
             if blocker is None:
                 with trio.move_on_at(done_mono):
                     await self.status.wait_changed(revision)
@@ -207,19 +207,19 @@ class DaemonOperations:
             return CommandReply(
                 False, (reply.sentence, blocker) if is_in_effect else (blocker,), waited=True
             )
-        detail = describe_result(dns_before, status, command, reply)
-        propagation = waiting.describe_propagation(status, command, reply)
-        return CommandReply(True, (reply.sentence, *detail, *propagation), waited=True)
+        detail_lines = describe_result(dns_before, status, command, reply)
+        propagation_lines = waiting.describe_propagation(status, command, reply)
+        return CommandReply(True, (reply.sentence, *detail_lines, *propagation_lines), waited=True)
 
-    async def _wait_checked(self, reply: RespondToCommand) -> None:
+    async def _wait_for_recheck(self, reply: RespondToCommand) -> None:
         """Wait until the endpoints affected by a clear are healthy or have been checked again.
 
         The other members check them as soon as they learn that the override has ended.
         """
         status = self.status.value
-        checks = [entry.endpoint.monitor for entry in endpoints_awaiting_recovery(status, reply)]
-        longest_s = max((m.timeout_s for m in checks if len(status.agents) > 1), default=0.0)
-        with trio.move_on_after(min(longest_s, CHECK_S_MAX) + REPORT_DELAY_S_MAX):
+        monitors = [entry.endpoint.monitor for entry in endpoints_awaiting_recovery(status, reply)]
+        max_timeout_s = max((m.timeout_s for m in monitors if len(status.agents) > 1), default=0.0)
+        with trio.move_on_after(min(max_timeout_s, CHECK_S_MAX) + REPORT_DELAY_S_MAX):
             await self.status.wait_value(
                 lambda status: not any(endpoints_awaiting_recovery(status, reply))
             )
@@ -233,11 +233,11 @@ class DaemonOperations:
                 "try again"
             )
         ticket = next(self._ticket_counter)
-        event, replies = trio.Event(), list[RespondToCommand]()
-        self._pending_commands[ticket] = (event, replies)
+        reply_event, replies = trio.Event(), list[RespondToCommand]()
+        self._pending_commands[ticket] = (reply_event, replies)
         try:
             self._post_event(CommandReceived(ticket, command))
-            await event.wait()
+            await reply_event.wait()
         finally:
             del self._pending_commands[ticket]
         return replies[0]

@@ -21,7 +21,7 @@ from dnslb.model.election.cluster import Backup, MemberResponses
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.views.status import StatusAlert
 from dnslb.model.votes.health import Report
-from dnslb.ports import Alerts, Cluster, Elector, Fence, Operations, Source, StateStore
+from dnslb.ports import Alerts, Cluster, Elector, Fence, Operations, ReportSource, StateStore
 
 
 class Coordinator:
@@ -36,9 +36,9 @@ class Coordinator:
     voters: tuple[str, ...] = ()
     """The members that vote on endpoint health, as known at startup.
 
-    Later changes are reported through `DaemonServices.voters`.
+    Later changes are reported through `DaemonServices.on_voters_changed`.
     """
-    sources: tuple[Source, ...] = ()
+    report_sources: tuple[ReportSource, ...] = ()
     """The sources that deliver health reports from other members."""
     local_alert_kinds: frozenset[str] = frozenset()
     """Alert kinds that are local to this instance, so that another instance may not know of them.
@@ -103,7 +103,7 @@ class Coordinator:
 
     # ------------------------------------------------------------------------- the right to write
 
-    async def confirm(self, plan: Plan) -> str | None:
+    async def confirm_lease(self, plan: Plan) -> str | None:
         """Confirm that this instance still held the lease after ``plan`` was made.
 
         Returns None if it did, and otherwise the reason not to write. The check matters where
@@ -111,7 +111,7 @@ class Coordinator:
         """
         return None
 
-    def guard(self, fence: Fence) -> Fence:
+    def wrap_fence(self, fence: Fence) -> Fence:
         """Wrap ``fence`` so that it also compares each zone's ownership marker with the markers
         that the cluster has seen before.
         """
@@ -153,7 +153,7 @@ class Coordinator:
         """
         return None
 
-    async def read_members(self, path: str, parameters: Mapping[str, str]) -> MemberResponses:
+    async def query_members(self, path: str, parameters: Mapping[str, str]) -> MemberResponses:
         """Send a control API read to every other member, and return each member's own response."""
         return MemberResponses({}, {})
 
@@ -178,6 +178,6 @@ class Coordinator:
     def share_alerts(self, alerts: Sequence[StatusAlert]) -> None:
         """Send these alerts to the other members to display, while this instance is the leader."""
 
-    def why_alert_is_unchecked(self, kind: str, subject: str) -> str:
+    def unchecked_alert_reason(self, kind: str, subject: str) -> str:
         """Return why the cluster cannot evaluate an alert that has just ended, or "" if it can."""
         return ""

@@ -34,11 +34,11 @@ class KubernetesCoordinator(Coordinator):
     def __init__(
         self, config: Config, clock: Clock, counters: Counters, daemon: DaemonServices
     ) -> None:
-        kubernetes = config.kubernetes
-        assert kubernetes is not None
+        k8s_config = config.kubernetes
+        assert k8s_config is not None
         self._config = config
-        namespace, name = kubernetes.lock_namespace, kubernetes.lock_name
-        self._client = client = KubernetesClient(namespace, make_connector(kubernetes.kubeconfig))
+        namespace, name = k8s_config.lock_namespace, k8s_config.lock_name
+        self._client = client = KubernetesClient(namespace, make_connector(k8s_config.kubeconfig))
         store = KubernetesStateStore(
             client,
             namespace,
@@ -46,7 +46,7 @@ class KubernetesCoordinator(Coordinator):
             clock,
             daemon.alerts,
             self._lease,
-            daemon.newest_epoch,
+            daemon.get_newest_epoch,
             record_event=daemon.record_event,
             hand_over=self._step_down,
         )
@@ -58,17 +58,17 @@ class KubernetesCoordinator(Coordinator):
             nonce=secrets.token_hex(8),
         )
         timing = LeaseTiming(
-            duration_s=int(kubernetes.lease_duration_s),
-            deadline_s=kubernetes.renew_deadline_s,
-            retry_s=kubernetes.retry_period_s,
+            duration_s=int(k8s_config.lease_duration_s),
+            deadline_s=k8s_config.renew_deadline_s,
+            retry_s=k8s_config.retry_period_s,
         )
-        election = self._election = LeaseElection(identity.identity, timing, SystemRandom().random)
+        election = self._election = LeaseElection(identity.holder, timing, SystemRandom().random)
 
         def count_error() -> None:
             counters.kubernetes_errors += 1
 
         context = ElectorContext(
-            client, store, daemon.workers, daemon.record_event, daemon.alerts, count_error
+            client, store, daemon.dns_writers, daemon.record_event, daemon.alerts, count_error
         )
         elector = self._elector = KubernetesElector(identity, election, context, clock)
         cluster = self._cluster = KubernetesCluster(
@@ -79,7 +79,7 @@ class KubernetesCoordinator(Coordinator):
         lease_kinds = (Kind.KUBERNETES, Kind.LEASE_STATE, Kind.LEASE_STUCK)
         self.local_alert_kinds = frozenset((*lease_kinds, CONFIG_REFUSED, PROVIDER_UNREACHABLE))
         self.successors = self._successors = LeaseSuccessors(
-            identity, client, elector, daemon.probe
+            identity, client, elector, daemon.probe_providers
         )
 
     def _lease(self) -> Lease | None:

@@ -51,22 +51,22 @@ class RaftCoordinator(Coordinator):
         """The cancel scope of the task that keeps this member from leading while its configuration
         has an error. A successful reload cancels the scope.
         """
-        self._is_faulty = bool(config.lb_errors)
+        self._has_config_errors = bool(config.lb_errors)
         self._new_epoch = raft.new_epoch
         self._listener = RaftListener(raft, config.instance_id, config.control_socket, counters)
         options = MemberOptions(
             me=MemberInfo(config.instance_id, str(raft.address), __version__),
             owner_id=config.owner_id or config.instance_id,
             directory=raft.directory,
-            profile=raft.profile,
+            timing_profile=raft.profile,
             bootstrap=raft.bootstrap and not config.dry_run,
             initial_members={member_id: str(address) for member_id, address in raft.first_members},
             dry_run=config.dry_run,
-            moved={str(old_address): str(new_address) for old_address, new_address in raft.moved},
+            moves={str(old_address): str(new_address) for old_address, new_address in raft.moved},
         )
         self._member = member = RaftElection(
             options,
-            replace(daemon, voters=self._change_voters),
+            replace(daemon, on_voters_changed=self._change_voters),
             clock,
             random.SystemRandom(),
             dial=self._listener.tls.with_tls(dial_tcp),
@@ -75,7 +75,7 @@ class RaftCoordinator(Coordinator):
         super().__init__(daemon, member.store, member.guarded_elector, member)
         self.successors = member.successors
         self._voting_agents = VotingAgents(config.instance_id, member.voters)
-        self.voters, self.sources = self._voting_agents.agents, (member.source,)
+        self.voters, self.report_sources = self._voting_agents.agents, (member.report_relay,)
         cluster_kinds = (Kind.RAFT_NO_LEADER, Kind.RAFT_REMOVED, Kind.RAFT_ADDRESS)
         self.local_alert_kinds = frozenset((*cluster_kinds, CONFIG_REFUSED, STATE_DIRECTORY))
         member.announce_config_digest(config.digest, partial(digest_parts, config))
@@ -83,10 +83,10 @@ class RaftCoordinator(Coordinator):
         # members already count those voters.
         voters = member.node.member.configuration.voters
         if config.dry_run and config.instance_id in voters:
-            is_alone = len(voters) == 1
+            is_sole_voter = len(voters) == 1
             impact = (
                 "the cluster has no leader"
-                if is_alone
+                if is_sole_voter
                 else "the cluster has one less working voter"
             )
             daemon.alerts.put(
@@ -115,7 +115,7 @@ class RaftCoordinator(Coordinator):
             with self._serve_scope:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._listener.tls.watch, self._member.own_alerts)
-                    if self._is_faulty:
+                    if self._has_config_errors:
                         nursery.start_soon(self._yield_leadership)
                     await nursery.start(self._member.run)
                     task_status.started()
@@ -134,8 +134,8 @@ class RaftCoordinator(Coordinator):
         ``clean`` is ignored: Raft leases expire on their own, so the next leader needs no record of
         a clean shutdown.
         """
-        await self._member.elector.leave()
-        await self._member.watch.check()
+        await self._member.elector.hand_over_before_shutdown()
+        await self._member.watch.check_and_repair()
 
     def close_connections(self) -> None:
         self._listener.stop_serving()
@@ -148,13 +148,13 @@ class RaftCoordinator(Coordinator):
         finally:
             self._member.close()
 
-    async def confirm(self, plan: Plan) -> str | None:
+    async def confirm_lease(self, plan: Plan) -> str | None:
         return await self._member.elector.confirm_leadership(plan.made_boot)
 
-    def guard(self, fence: Fence) -> Fence:
+    def wrap_fence(self, fence: Fence) -> Fence:
         member = self._member
         return EpochCheckingFence(
-            fence, member, new_epoch=self._new_epoch, alone_since=member.sole_voter_since
+            fence, member, force_new_epoch=self._new_epoch, sole_voter_since=member.sole_voter_since
         )
 
     @property
@@ -163,7 +163,7 @@ class RaftCoordinator(Coordinator):
 
     @property
     def could_lead(self) -> bool:
-        return not self._member.watch.is_taken
+        return not self._member.watch.is_locked_by_other
 
     def was_named_leader(self, term: int) -> bool:
         return self._member.elector.designated_term == term
@@ -177,33 +177,33 @@ class RaftCoordinator(Coordinator):
     async def forward_read(self, path: str, parameters: Mapping[str, str]) -> bytes | None:
         return await self._member.read(path, parameters) if self._is_participant else None
 
-    async def read_members(self, path: str, parameters: Mapping[str, str]) -> MemberResponses:
+    async def query_members(self, path: str, parameters: Mapping[str, str]) -> MemberResponses:
         if not self._is_participant:
-            return await super().read_members(path, parameters)
+            return await super().query_members(path, parameters)
         return await self._member.forwarding.query_members(path, parameters)
 
     async def snapshot(self) -> Backup:
-        return await self._member.snapshot()
+        return await self._member.take_backup()
 
     def share_report(self, report: Report) -> None:
-        self._member.source.relay(report)
+        self._member.report_relay.relay(report)
         if self._voting_agents.add_report(report):
-            self._daemon.voters(self._voting_agents.agents)
+            self._daemon.on_voters_changed(self._voting_agents.agents)
 
     def _change_voters(self, voters: tuple[str, ...]) -> None:
         """Update the voting agents after a committed change of the Raft membership."""
-        self._voting_agents.change(voters)
-        self._daemon.voters(self._voting_agents.agents)
+        self._voting_agents.set_voters(voters)
+        self._daemon.on_voters_changed(self._voting_agents.agents)
 
     @property
     def shared_reports(self) -> tuple[Report, ...]:
-        return self._member.source.latest_reports
+        return self._member.report_relay.latest_reports
 
     def share_alerts(self, alerts: Sequence[StatusAlert]) -> None:
         self._member.set_alerts(alerts)
 
-    def why_alert_is_unchecked(self, kind: str, subject: str) -> str:
-        return self._member.status.why_alert_is_unchecked(kind, subject)
+    def unchecked_alert_reason(self, kind: str, subject: str) -> str:
+        return self._member.status.unchecked_alert_reason(kind, subject)
 
 
 class VotingAgents:
@@ -223,7 +223,7 @@ class VotingAgents:
     def agents(self) -> tuple[str, ...]:
         return tuple(voter for voter in self._voters if voter not in self._new_voters)
 
-    def change(self, voters: tuple[str, ...]) -> None:
+    def set_voters(self, voters: tuple[str, ...]) -> None:
         """Record the voters of a newly committed Raft membership."""
         old_voters = frozenset(self._voters)
         joiners = frozenset(voters) - old_voters if old_voters else frozenset()

@@ -40,7 +40,7 @@ class SingletonCoordinator(Coordinator):
         elector = SingletonElector(
             self._store, instance_id=config.instance_id, owner_id=config.owner_id or ""
         )
-        members = _OneMember(config.instance_id, config.election, elector, self._directory_monitor)
+        members = _SingleNode(config.instance_id, config.election, elector, self._directory_monitor)
         super().__init__(
             daemon, self._store, DirectoryGuardedElector(elector, self._directory_monitor), members
         )
@@ -55,8 +55,8 @@ class SingletonCoordinator(Coordinator):
 
     async def leave(self, *, clean: bool) -> None:
         await super().leave(clean=clean)
-        await self._directory_monitor.check()
-        if clean and not self._directory_monitor.is_taken:
+        await self._directory_monitor.check_and_repair()
+        if clean and not self._directory_monitor.is_locked_by_other:
             await self._store.record_clean_stop()
 
     async def aclose(self) -> None:
@@ -64,30 +64,30 @@ class SingletonCoordinator(Coordinator):
         await super().aclose()
 
 
-class _OneMember:
+class _SingleNode:
     """A `dnslb.ports.Cluster` that contains only this instance and rejects membership commands."""
 
     def __init__(
         self,
         instance_id: str,
-        election: str,
+        election_mode: str,
         elector: SingletonElector,
         monitor: StateDirectoryMonitor,
     ) -> None:
         self._directory_monitor = monitor
         self._instance_id = instance_id
-        self._election = election
+        self._election_mode = election_mode
         self._elector = elector
 
     async def execute(self, command: ClusterCommand) -> ClusterReply:
         await trio.lowlevel.checkpoint()
         raise CommandRefused(
             f"'raft {command.name}' needs a Raft cluster, but this instance runs with "
-            f"--election {self._election}"
+            f"--election {self._election_mode}"
         )
 
     def view(self) -> ClusterView:
-        lease = None if self._directory_monitor.is_taken else self._elector.lease
+        lease = None if self._directory_monitor.is_locked_by_other else self._elector.lease
         role: Role = "standby" if lease is None else "leader"
         leader = None if lease is None else (self._instance_id, "")
         member = MemberView(

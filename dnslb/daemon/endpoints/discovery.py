@@ -20,7 +20,7 @@ from dnslb.config.tables.kubernetes_source import K8S, parse_url
 from dnslb.config.tables.loadbalancers import ENDPOINTS_MAX
 from dnslb.daemon.endpoints import own_wildcard
 from dnslb.daemon.endpoints.kubernetes_discovery.advice import resolution_step
-from dnslb.daemon.endpoints.kubernetes_discovery.objects import is_published
+from dnslb.daemon.endpoints.kubernetes_discovery.objects import is_publishable
 from dnslb.daemon.endpoints.kubernetes_discovery.watch import SourceWatch
 from dnslb.daemon.endpoints.name_capacity import ReleasedRRsets
 from dnslb.daemon.endpoints.name_discovery import NameDiscovery
@@ -35,7 +35,7 @@ from dnslb.model.balancers.merge_discovered_endpoints import (
 from dnslb.model.state.decision_settings import Settings
 from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import RecordTracker, Resolver, SrvRecord
-from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigChoice
+from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigSelector
 from dnslb.net.watchable import Watchable
 from dnslb.ports import Alerts
 
@@ -44,11 +44,11 @@ POLL_INTERVAL_S = 1.0
 BATCH_INTERVAL_S = 0.2
 """The shortest interval between two polls of a Kubernetes source, which batches its changes."""
 STORE_S_MAX = 15.0
-LOOKUPS_MAX = 20
+CONCURRENT_LOOKUPS_MAX = 20
 """The maximum number of concurrent DNS lookups."""
 
 
-class _Index:
+class _TargetIndex:
     """An index of the discovered endpoints, so that thousands of sources need not each scan all of
     them.
     """
@@ -58,10 +58,10 @@ class _Index:
         # The stored declarations of names also have rows without a host.
         self.count = sum(1 for targets in by_source.values() for target in targets if target.host)
         # The discovered addresses of each host name.
-        self.hosts: dict[str, list[str]] = {}
+        self.addresses_by_name: dict[str, list[str]] = {}
         for targets in by_source.values():
             for target in targets:
-                self.hosts.setdefault(target.name, []).append(target.host)
+                self.addresses_by_name.setdefault(target.name, []).append(target.host)
 
 
 class Discovery:
@@ -70,7 +70,7 @@ class Discovery:
     - ``report_targets``: receives a changed list of endpoints, again after every poll until the
       list has been stored.
     - ``resolver``: creates a resolver; it is called once for each DNS name that is tracked.
-    - ``down_addresses``: returns the unhealthy addresses of a load balancer.
+    - ``get_down_addresses``: returns the unhealthy addresses of a load balancer.
     - ``kubeconfig``: the default for Kubernetes sources; None means the pod's service account,
       or outside a pod the variable ``KUBECONFIG``.
     - ``report_readable``: receives the sources of names that can be read, whenever they change.
@@ -83,7 +83,7 @@ class Discovery:
         alerts: Alerts,
         report_targets: Callable[[DiscoveredTargets], None],
         resolver: Callable[[], Resolver],
-        down_addresses: Callable[[str], Collection[str]] = lambda name: (),
+        get_down_addresses: Callable[[str], Collection[str]] = lambda name: (),
         kubeconfig: Path | None = None,
         report_readable: Callable[[tuple[str, ...]], None] = lambda sources: None,
         released: Callable[[], ReleasedRRsets] = lambda: None,
@@ -92,37 +92,37 @@ class Discovery:
         self._alerts = alerts
         self._report_targets = report_targets
         self._resolver = resolver
-        self._down_addresses = down_addresses
-        self._kubeconfigs = KubeconfigChoice(kubeconfig)
+        self._get_down_addresses = get_down_addresses
+        self._kubeconfigs = KubeconfigSelector(kubeconfig)
         self._loadbalancers: Sequence[LoadBalancer] = ()
         self._watches: dict[str, SourceWatch] = {}
         self._sources: frozenset[str] = frozenset()
         self._balancers_by_source: dict[str, list[str]] = {}
         self._is_leader = False
         self._watched_sources: Watchable[frozenset[str]] = Watchable(frozenset())
-        self._names: dict[str, dict[str, RecordTracker[str]]] = {}
+        self._ip_lookups: dict[str, dict[str, RecordTracker[str]]] = {}
         self._wildcard_tests: dict[str, dict[str, own_wildcard.WildcardTest]] = {}
         self._srv_lookups: dict[str, RecordTracker[SrvRecord]] = {}
         self._files: dict[str, TargetFile[ListedTarget]] = {}
-        self._lookup_limiter = trio.CapacityLimiter(LOOKUPS_MAX)
+        self._lookup_limiter = trio.CapacityLimiter(CONCURRENT_LOOKUPS_MAX)
         self._responded_sources: set[str] = set()
-        self._all_responded = trio.Event()
+        self._all_responded_event = trio.Event()
         self._name_discovery = NameDiscovery(
             clock, alerts, report_targets, resolver, self._kubeconfigs, report_readable, released
         )
         # The discovered endpoints that are stored and in effect, by discovery source.
         self.targets: DiscoveredTargets = {}
-        self._index_cache = _Index(self.targets)
+        self._index_cache = _TargetIndex(self.targets)
 
-    def use_stored(self, targets: DiscoveredTargets) -> None:
+    def set_stored_targets(self, targets: DiscoveredTargets) -> None:
         self.targets = targets
-        self._name_discovery.use_stored(targets)
+        self._name_discovery.set_stored_targets(targets)
 
     async def wait_for_sources(self) -> None:
         """Wait until every discovery source has failed, or its results are in effect."""
         await self._name_discovery.is_settled.wait_value(bool)
         while not self._sources <= self._responded_sources:
-            await self._all_responded.wait()
+            await self._all_responded_event.wait()
 
     def configure(self, settings: Settings) -> None:
         self._name_discovery.configure(settings)
@@ -134,9 +134,9 @@ class Discovery:
         self._loadbalancers = settings.loadbalancers
         for watch in self._watches.values():
             watch.set_loadbalancers(self._loadbalancers)
-        self._all_responded.set()
-        self._all_responded = trio.Event()
-        self._update_watched()
+        self._all_responded_event.set()
+        self._all_responded_event = trio.Event()
+        self._update_watched_sources()
 
     def set_leading(self, is_leader: bool) -> None:
         """Start or stop polling as this instance gains or loses leadership.
@@ -146,10 +146,10 @@ class Discovery:
         if is_leader != self._is_leader:
             self._is_leader = is_leader
             self._name_discovery.set_leading(is_leader)
-            self._names, self._srv_lookups, self._files, self._wildcard_tests = {}, {}, {}, {}
-            self._update_watched()
+            self._ip_lookups, self._srv_lookups, self._files, self._wildcard_tests = {}, {}, {}, {}
+            self._update_watched_sources()
 
-    def _update_watched(self) -> None:
+    def _update_watched_sources(self) -> None:
         sources = self._sources if self._is_leader else frozenset()
         for source in self._watched_sources.value - sources:
             self._alerts.clear(ALERT, source)
@@ -163,7 +163,7 @@ class Discovery:
         """
         task_scopes: dict[str, trio.CancelScope] = {}
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._remember_contexts)
+            nursery.start_soon(self._remember_kube_contexts)
             nursery.start_soon(self._name_discovery.run)
             while True:
                 revision, sources = self._watched_sources.revision, self._watched_sources.value
@@ -178,9 +178,9 @@ class Discovery:
                     nursery.start_soon(self._run_source, source, task_scopes[source])
                 await self._watched_sources.wait_changed(revision)
 
-    async def _remember_contexts(self) -> None:
+    async def _remember_kube_contexts(self) -> None:
         """Note the current contexts at startup, also on a member that leads only much later."""
-        sources = self._sources | self._name_discovery.sources
+        sources = self._sources | self._name_discovery.source_keys
         for path in {parse_url(source).kubeconfig for source in sources if source.startswith(K8S)}:
             remember_context = self._kubeconfigs.remember_context
             await trio.to_thread.run_sync(remember_context, path, abandon_on_cancel=True)
@@ -194,42 +194,42 @@ class Discovery:
 
     async def _follow_source(self, source: str) -> None:
         watch = self._watches.get(source)
-        changed_mono: float | None = None
+        pending_since_mono: float | None = None
         known_targets: tuple[Target, ...] = ()
         while True:
-            revision = watch.changes.revision if watch else 0
+            revision = watch.change_signal.revision if watch else 0
             targets, problems = await self._poll_source(source)
             if self.targets.get(source, ()) != known_targets:
                 # An earlier result was stored, so the store works although the source changes.
-                changed_mono = None
-            known_targets, is_unstored = self.targets.get(source, ()), False
+                pending_since_mono = None
+            known_targets, is_save_overdue = self.targets.get(source, ()), False
             if targets and set(targets) != set(known_targets):
                 now_mono = self._clock.now().mono
-                changed_mono = changed_mono or now_mono
-                is_unstored = now_mono >= changed_mono + STORE_S_MAX
+                pending_since_mono = pending_since_mono or now_mono
+                is_save_overdue = now_mono >= pending_since_mono + STORE_S_MAX
                 self._report_targets({source: targets})
             else:
-                changed_mono = None
+                pending_since_mono = None
             known_targets = self.targets.get(source, ())
-            if is_unstored:
+            if is_save_overdue:
                 text = (
                     f"the new endpoint list from {source} is not in effect yet, because dnslb "
                     f"could not save it within {STORE_S_MAX:g} s"
                 )
-                step = "run dnslbctl events to see why saving fails; dnslb keeps retrying"
-                self._raise_alert(source, text, len(known_targets), step)
+                next_step = "run dnslbctl events to see why saving fails; dnslb keeps retrying"
+                self._raise_alert(source, text, len(known_targets), next_step)
             else:
                 self._report_problems(source, problems, len(known_targets))
-            if problems or is_unstored or (targets and changed_mono is None):
+            if problems or is_save_overdue or (targets and pending_since_mono is None):
                 self._responded_sources.add(source)
                 if self._sources <= self._responded_sources:
-                    self._all_responded.set()
+                    self._all_responded_event.set()
             if watch is None:
                 await trio.sleep(POLL_INTERVAL_S)
                 continue
             with trio.move_on_after(POLL_INTERVAL_S):
                 await trio.sleep(BATCH_INTERVAL_S)
-                await watch.changes.wait_changed(revision)
+                await watch.change_signal.wait_changed(revision)
 
     async def _poll_source(self, source: str) -> tuple[tuple[Target, ...], list[str]]:
         """Poll one discovery source, and return its targets and any errors.
@@ -240,12 +240,12 @@ class Discovery:
             items, problems = await self._list_entries(source)
         except DnslbError as error:
             return (), [str(error)]
-        addrs_of = await self._resolve(source, items, problems)
+        addrs_of = await self._resolve_names(source, items, problems)
         hosts = {item: addrs_of[item.name] if item.name else (item.target.host,) for item in items}
         # Check the limits on the number of endpoints first, so that an oversized list is never
         # built.
         own_count = sum(map(len, hosts.values()))
-        other_count = self._index().count - len(self.targets.get(source, ()))
+        other_count = self._target_index().count - len(self.targets.get(source, ()))
         for count, limit in (
             (own_count, address_limit([source])),
             (own_count + other_count, ENDPOINTS_MAX),
@@ -260,32 +260,32 @@ class Discovery:
         targets = (row.target._replace(host=host) for row, group in hosts.items() for host in group)
         return tuple(dict.fromkeys(targets)), problems
 
-    async def _resolve(
+    async def _resolve_names(
         self, source: str, entries: Sequence[ListedTarget], problems: list[str]
     ) -> dict[str, tuple[str, ...]]:
         """Return the addresses of each host name in ``entries``, and add errors to ``problems``."""
-        old_lookups = self._names.get(source, {})
+        old_lookups = self._ip_lookups.get(source, {})
         names = dict.fromkeys(entry.name for entry in entries if entry.name)
         lookups = {name: old_lookups.get(name) or self._make_lookup(source, name) for name in names}
-        self._names[source] = lookups
+        self._ip_lookups[source] = lookups
         tests = self._update_wildcard_tests(source, names)
         addresses: dict[str, tuple[str, ...]] = {}
 
         async def resolve_name(name: str, lookup: RecordTracker[str]) -> None:
             async with self._lookup_limiter:
-                addresses[name] = await lookup.records()
+                addresses[name] = await lookup.poll_records()
                 if test := tests.get(name):
                     await test.refresh()
             if test and test.origin != "other":
                 problems.insert(0, test.problem)
-                addrs = self._index().hosts.get(name.removesuffix("."), ())
+                addrs = self._target_index().addresses_by_name.get(name.removesuffix("."), ())
                 is_own = test.origin == "wildcard"
                 addresses[name] = () if is_own else tuple(dict.fromkeys((*addrs, *addresses[name])))
             elif lookup.problem:
                 problems.append(f"{name.removesuffix('.')} {lookup.problem}")
             if addresses[name] and (watch := self._watches.get(source)) is not None:
                 addresses[name] = tuple(
-                    address for address in addresses[name] if is_published(watch.source, address)
+                    address for address in addresses[name] if is_publishable(watch.source, address)
                 )
                 if not addresses[name] and len(entries) == len(names):
                     kind = watch.source.publish
@@ -328,7 +328,7 @@ class Discovery:
         """
         if source.startswith("/"):
             file = self._files.setdefault(source, TargetFile(source, read_endpoints))
-            return await file.targets() or (), []
+            return await file.poll_entries() or (), []
         if (watch := self._watches.get(source)) is not None:
             if (problem := watch.problem) is None:
                 return watch.listing.rows, []
@@ -346,13 +346,13 @@ class Discovery:
             )
             lookup = self._srv_lookups[source] = RecordTracker(query, records, self._clock, is_down)
         async with self._lookup_limiter:
-            services = await lookup.records()
+            srv_records = await lookup.poll_records()
         entries = [
             ListedTarget(
                 f"{srv.host}.",
                 Target("", srv.port, name=srv.host, priority=min(srv.priority, PRIORITY_MAX)),
             )
-            for srv in services
+            for srv in srv_records
         ]
         return entries, [f"{name} {lookup.problem}"] if lookup.problem else []
 
@@ -371,15 +371,15 @@ class Discovery:
 
     def _make_lookup(self, source: str, name: str) -> RecordTracker[str]:
         """Create the address lookup for a host name, seeded with the addresses in effect."""
-        known_hosts = list(self._index().hosts.get(name.removesuffix("."), ()))
+        known_hosts = list(self._target_index().addresses_by_name.get(name.removesuffix("."), ()))
         query = partial(self._resolver().find_addresses, name)
         return RecordTracker(
             query, known_hosts, self._clock, partial(self._is_unhealthy_everywhere, source)
         )
 
-    def _index(self) -> _Index:
+    def _target_index(self) -> _TargetIndex:
         if self._index_cache.by_source is not self.targets:
-            self._index_cache = _Index(self.targets)
+            self._index_cache = _TargetIndex(self.targets)
         return self._index_cache
 
     def _is_unhealthy_everywhere(self, source: str, address: str) -> bool:
@@ -387,13 +387,13 @@ class Discovery:
         source.
         """
         return all(
-            address in self._down_addresses(name)
+            address in self._get_down_addresses(name)
             for name in self._balancers_by_source.get(source, ())
         )
 
-    def _is_service_down(self, source: str, service: SrvRecord) -> bool:
+    def _is_service_down(self, source: str, srv_record: SrvRecord) -> bool:
         """Return whether all addresses of an SRV target are unhealthy."""
-        lookup = self._names.get(source, {}).get(f"{service.host}.")
+        lookup = self._ip_lookups.get(source, {}).get(f"{srv_record.host}.")
         return lookup is not None and all(
             self._is_unhealthy_everywhere(source, address) for address in lookup.known
         )
@@ -409,7 +409,7 @@ class Discovery:
         step = f"run `getent ahosts {source}` on this machine to check the lookup"
         tests = self._wildcard_tests.get(source, {}).values()
         if any(test.origin != "other" for test in tests):
-            step = own_wildcard.STEP
+            step = own_wildcard.WILDCARD_ADVICE
         elif source.startswith(SRV):
             step = (
                 f"run `dig +search {source.removeprefix(SRV)} SRV` on this machine to check the "
@@ -434,9 +434,9 @@ class Discovery:
         else:
             self._alerts.clear(ALERT, source)
 
-    def _raise_alert(self, source: str, sentence: str, known_count: int, step: str) -> None:
+    def _raise_alert(self, source: str, message: str, known_count: int, next_step: str) -> None:
         impact = "this source has not provided any endpoints yet, so DNS is unchanged"
         if known_count:
             impact = plural(known_count, "previously discovered endpoint")
             impact = f"dnslb keeps using and health-checking {impact}"
-        self._alerts.put("warning", ALERT, source, f"{sentence}; {impact}", step)
+        self._alerts.put("warning", ALERT, source, f"{message}; {impact}", next_step)

@@ -29,13 +29,13 @@ log = logging.getLogger("dnslb.daemon.monitor_list")
 PREPARE_TIMEOUT_S = 10.0
 SEND_S_MAX = 5.0
 CONFLICT_WINDOW_S = 600.0
-"""If the monitor list has to be rewritten `CONFLICT_WRITES` times within this many seconds, another
+"""If the monitor list has to be rewritten `CONFLICT_WRITES_MIN` times within this many seconds, another
 program is assumed to be overwriting it.
 """
-CONFLICT_WRITES = 3
+CONFLICT_WRITES_MIN = 3
 WRITE_HISTORY_MAX = 32
 FAILED_KIND, CONTESTED_KIND = Kind.MONITOR_LIST, Kind.MONITOR_LIST_CONTESTED
-_PAUSE_S = 0.5
+_WRITE_PAUSE_S = 0.5
 """The pause after each attempt to write the monitor list, even if the list was already correct or
 this instance was not allowed to write.
 """
@@ -46,7 +46,8 @@ _CONFLICT_BACKOFF = Backoff(initial_s=5.0, max_s=300.0, jitter=0.5)
 class MonitorListWorker:
     """A background task that keeps the stored monitor list up to date.
 
-    ``observe_s`` receives the duration of each write; ``on_error`` is called for each failed one.
+    ``observe_duration_s`` receives the duration of each write; ``on_error`` is called for each
+    failed one.
     """
 
     def __init__(
@@ -56,7 +57,7 @@ class MonitorListWorker:
         clock: Clock,
         alerts: Alerts,
         *,
-        observe_s: Callable[[float], None] = lambda seconds: None,
+        observe_duration_s: Callable[[float], None] = lambda seconds: None,
         on_error: Callable[[], None] = lambda: None,
         jitter: Callable[[], float] = random.random,
     ) -> None:
@@ -64,12 +65,12 @@ class MonitorListWorker:
         self._gate = gate
         self._clock = clock
         self._alerts = alerts
-        self._observe_duration_s = observe_s
+        self._observe_duration_s = observe_duration_s
         self._on_error = on_error
         self._jitter = jitter
         self._desired_list: PublishMonitorList | None = None
         self._change_event = trio.Event()
-        self._scope: trio.CancelScope | None = None
+        self._publish_scope: trio.CancelScope | None = None
         self._write_times: deque[float] = deque(maxlen=WRITE_HISTORY_MAX)
 
     def publish_nowait(self, request: PublishMonitorList) -> None:
@@ -79,8 +80,8 @@ class MonitorListWorker:
         """
         self._desired_list = request
         self._change_event.set()
-        if self._scope is not None:
-            self._scope.cancel()
+        if self._publish_scope is not None:
+            self._publish_scope.cancel()
 
     async def run(self) -> None:
         """Maintain the monitor list until cancelled."""
@@ -88,32 +89,32 @@ class MonitorListWorker:
             self._change_event = trio.Event()
             request = self._desired_list
             if request is not None and request.token is not None:
-                with trio.CancelScope() as self._scope:
+                with trio.CancelScope() as self._publish_scope:
                     await self._keep_published(request, request.token)
-                self._scope = None
+                self._publish_scope = None
             else:
                 self._alerts.clear(FAILED_KIND)
                 self._alerts.clear(CONTESTED_KIND)
                 await self._change_event.wait()
 
     async def _keep_published(self, request: PublishMonitorList, token: FencingToken) -> None:
-        failures = 0
+        failure_count = 0
         self._write_times.clear()
         while True:
-            if not failures:
+            if not failure_count:
                 await self._wait_for_drift(request)
-            await trio.sleep(self._pause_s())
+            await trio.sleep(self._conflict_delay_s())
             try:
-                if await self._write(request, token):
+                if await self._write_if_changed(request, token):
                     self._count_write()
             except SourceError as error:
-                failures += 1
+                failure_count += 1
                 self._report_failure(error)
-                await trio.sleep(_FAILURE_BACKOFF.delay_s(failures, self._jitter()))
+                await trio.sleep(_FAILURE_BACKOFF.delay_s(failure_count, self._jitter()))
             else:
-                failures = 0
+                failure_count = 0
                 self._alerts.clear(FAILED_KIND)
-                await trio.sleep(_PAUSE_S)
+                await trio.sleep(_WRITE_PAUSE_S)
 
     async def _wait_for_drift(self, request: PublishMonitorList) -> None:
         if self._write_times:
@@ -124,7 +125,7 @@ class MonitorListWorker:
             self._alerts.clear(CONTESTED_KIND)
         await self._store.wait_differs(request.monitors)
 
-    async def _write(self, request: PublishMonitorList, token: FencingToken) -> bool:
+    async def _write_if_changed(self, request: PublishMonitorList, token: FencingToken) -> bool:
         """Write the monitor list if it differs from the stored list and this instance may write;
         return whether it was written.
         """
@@ -154,27 +155,27 @@ class MonitorListWorker:
         self._write_times.append(now_mono)
         while self._write_times[0] < now_mono - CONFLICT_WINDOW_S:
             self._write_times.popleft()
-        if len(self._write_times) >= CONFLICT_WRITES:
-            sentence = (
+        if len(self._write_times) >= CONFLICT_WRITES_MIN:
+            message = (
                 "another program keeps overwriting the agents' list of health checks in etcd, "
                 "so agents may check the wrong endpoints; dnslb restores the list within "
                 f"{_CONFLICT_BACKOFF.max_s / 60:g} minutes each time"
             )
-            step = (
+            next_step = (
                 "find and stop the other writer, such as a second dnslb installation or the Go "
                 "version of dnslb"
             )
-            self._alerts.put("warning", CONTESTED_KIND, "monitors", sentence, step)
+            self._alerts.put("warning", CONTESTED_KIND, "monitors", message, next_step)
 
-    def _pause_s(self) -> float:
-        conflicts = len(self._write_times) - CONFLICT_WRITES + 1
+    def _conflict_delay_s(self) -> float:
+        conflicts = len(self._write_times) - CONFLICT_WRITES_MIN + 1
         return _CONFLICT_BACKOFF.delay_s(conflicts, self._jitter()) if conflicts > 0 else 0.0
 
     def _report_failure(self, error: SourceError) -> None:
         self._on_error()
-        sentence = (
+        message = (
             "the list of health checks cannot be written to etcd, so agents keep their current "
             f"list: {error}"
         )
-        step = "fix the reported etcd error; dnslb keeps retrying"
-        self._alerts.put("warning", FAILED_KIND, "monitors", sentence, step)
+        next_step = "fix the reported etcd error; dnslb keeps retrying"
+        self._alerts.put("warning", FAILED_KIND, "monitors", message, next_step)

@@ -24,9 +24,9 @@ def unreadable_problem(
     source_key: str, problem: SourceProblem, stored_targets: DiscoveredTargets
 ) -> SourceProblem:
     """Add to the reason that a source cannot be read what this means for its names."""
-    source = source_id(source_key)
+    wanted_source_id = source_id(source_key)
     count = sum(
-        any(declaration.source == source for declaration in decode_declarations(targets))
+        any(declaration.source == wanted_source_id for declaration in decode_declarations(targets))
         for _, targets in stored_names(stored_targets)
     )
     impact = "no name is undeclared until it can be read"
@@ -38,45 +38,45 @@ def unreadable_problem(
 def refusal_problems(refusals: Iterable[Refusal]) -> Problems:
     """Return one warning for each object, up to a limit that is shared fairly among namespaces."""
     by_object: dict[str, list[Refusal]] = {}
-    for item in sorted(set(refusals)):
-        by_object.setdefault(f"{item.label or _clean(item.name)} in {item.place}", []).append(item)
-    counts, ranks = Counter[str](), {}
+    for r in sorted(set(refusals)):
+        by_object.setdefault(f"{r.label or _clean(r.name)} in {r.place}", []).append(r)
+    namespace_counts, rank_by_subject = Counter[str](), {}
     for subject, (first_refusal, *_) in by_object.items():
         namespace = first_refusal.label.partition("/")[0]
-        counts[namespace] += 1
-        ranks[subject] = counts[namespace]
+        namespace_counts[namespace] += 1
+        rank_by_subject[subject] = namespace_counts[namespace]
     problems: Problems = {
-        (Kind.DECLARATION_REFUSED, subject): _describe(by_object[subject])
-        for subject in sorted(ranks, key=ranks.__getitem__)[:REFUSALS_MAX]
+        (Kind.DECLARATION_REFUSED, subject): _describe_refusals(by_object[subject])
+        for subject in sorted(rank_by_subject, key=rank_by_subject.__getitem__)[:REFUSALS_MAX]
     }
-    if overflow := len(by_object) - len(problems):
+    if omitted_count := len(by_object) - len(problems):
         problems[Kind.DECLARATION_REFUSED, "more objects"] = SourceProblem(
-            f"declarations of {plural(overflow, 'more object')} are refused",
+            f"declarations of {plural(omitted_count, 'more object')} are refused",
             "fix the objects that the other warnings name, and these are listed next",
         )
     return problems
 
 
-def _describe(refusals: list[Refusal]) -> SourceProblem:
-    first = refusals[0]
-    summary = f"{first.label} is invalid"
-    if first.name:
-        summary = f"{first.label or 'a targets file'} cannot declare {_clean(first.name)}"
+def _describe_refusals(refusals: list[Refusal]) -> SourceProblem:
+    sample = refusals[0]
+    summary = f"{sample.label} is invalid"
+    if sample.name:
+        summary = f"{sample.label or 'a targets file'} cannot declare {_clean(sample.name)}"
     suffix = f" (and {plural(len(refusals) - 1, 'more name')})" if refusals[1:] else ""
     impact = (
         "its previous declaration stays in effect"
-        if first.is_kept
+        if sample.is_kept
         else "the declaration is ignored"
     )
-    step = (
-        f"fix the {first.label.split()[0] if first.label else 'file'}, or remove the name from it"
+    advice = (
+        f"fix the {sample.label.split()[0] if sample.label else 'file'}, or remove the name from it"
     )
-    if first.limit == "table":
-        step = "remove unused names, or raise that limit in the [discover] table and reload dnslb"
-    elif first.limit == "capacity":
-        step = "remove unused names or addresses, and run dnslbctl release for any released names"
-    text = f"{summary}{suffix}: {_clean(first.reason)}; {impact} (source: {first.place})"
-    return SourceProblem(text, step)
+    if sample.limit_kind == "table":
+        advice = "remove unused names, or raise that limit in the [discover] table and reload dnslb"
+    elif sample.limit_kind == "capacity":
+        advice = "remove unused names or addresses, and run dnslbctl release for any released names"
+    text = f"{summary}{suffix}: {_clean(sample.reason)}; {impact} (source: {sample.place})"
+    return SourceProblem(text, advice)
 
 
 def _clean(text: str) -> str:

@@ -32,7 +32,7 @@ from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import ReleasedRRset
 from dnslb.sources.receiver.codec import STATUSES_BYTES_MAX
 
-LIST_BYTES_MAX = 8 * 1024 * 1024
+MONITOR_LIST_BYTES_MAX = 8 * 1024 * 1024
 """The largest monitor list that an agent fetches."""
 ETCD_ENDPOINTS_MAX = STATUSES_BYTES_MAX // 92
 """How many statuses of 92 bytes fit into a report to the Go healthd. Their list then fits etcd."""
@@ -71,10 +71,10 @@ class _NameUsage:
         self.checks[address] += 1
 
     def add_targets(self, source: EndpointSource, targets: Iterable[Target], path: str) -> None:
-        longest = max((entry.monitor for entry in source.patterns), key=lambda m: len(m.path))
+        monitor = max((pattern.monitor for pattern in source.patterns), key=lambda m: len(m.path))
         for target in targets:
             texts = (target.host, target.address, target.path or path, *[target.name] * 4)
-            self.add_check(target.published, longest, *texts)
+            self.add_check(target.dns_value, monitor, *texts)
 
 
 class NameCapacity:
@@ -87,42 +87,42 @@ class NameCapacity:
         self, settings: Settings, stored_targets: DiscoveredTargets, released: ReleasedRRsets = None
     ) -> None:
         self._settings, self._stored_targets, self._released = settings, stored_targets, released
-        self._ids = {url: source_id(url) for table in settings.name_tables for url in table.places}
-        self._is_counted = False
-        self.endpoints = self.list_bytes = self.state_bytes = 0
-        self._texts = Counter[str]()
+        self._ids = {url: source_id(url) for table in settings.name_tables for url in table.sources}
+        self._has_usage_totals = False
+        self.endpoint_count = self.list_bytes = self.state_bytes = 0
+        self._text_refcounts = Counter[str]()
         # For each address, the sorted lengths of its names, and their numbers of endpoints there.
         self._sizes_by_address: dict[str, tuple[list[int], list[int]]] = {}
 
     def reserve(self, name: str, before: Declarations, after: Declarations) -> str:
         """Take the room for a name's new declarations; see `name_admission.ReserveCapacity`."""
-        if not self._is_counted:
+        if not self._has_usage_totals:
             self._compute_usage()
         old_usage, new_usage = self._declared_usage(name, before), self._declared_usage(name, after)
         sources = {declaration.source for declaration in after}
         limit = address_limit(source_key for source_key, id_ in self._ids.items() if id_ in sources)
         if len(new_usage.checks) > max(limit, len(old_usage.checks)):
             return f"the name would have more than {limit} addresses"
-        endpoints, list_bytes, state_bytes = self.endpoints, self.list_bytes, self.state_bytes
-        self._count(old_usage, -1)
-        self._count(new_usage, 1)
+        prev_count, prev_bytes, state_bytes = self.endpoint_count, self.list_bytes, self.state_bytes
+        self._tally(old_usage, -1)
+        self._tally(new_usage, 1)
         limit = ETCD_ENDPOINTS_MAX if self._settings.keeps_monitor_list else ENDPOINTS_MAX
-        if self.endpoints > max(limit, endpoints):
+        if self.endpoint_count > max(limit, prev_count):
             reason = f"dnslb would have more than {limit} endpoints"
-        elif _without_addresses(after) <= _without_addresses(before):
+        elif _shape_without_addresses(after) <= _shape_without_addresses(before):
             return ""  # A name must be able to follow its servers, even to longer addresses.
-        elif self.list_bytes > max(LIST_BYTES_MAX, list_bytes):
-            reason = f"the agents' monitor list could exceed {LIST_BYTES_MAX >> 20} MiB"
+        elif self.list_bytes > max(MONITOR_LIST_BYTES_MAX, prev_bytes):
+            reason = f"the agents' monitor list could exceed {MONITOR_LIST_BYTES_MAX >> 20} MiB"
         elif self._released is None or self.state_bytes <= max(STATE_BYTES_MAX // 2, state_bytes):
             return ""
         else:
             reason = "discovered and released names could fill more than half of the ConfigMap"
-        self._count(new_usage, -1)
-        self._count(old_usage, 1)
+        self._tally(new_usage, -1)
+        self._tally(old_usage, 1)
         return f"with it, {reason}"
 
     def _compute_usage(self) -> None:
-        self._is_counted, settings = True, self._settings
+        self._has_usage_totals, settings = True, self._settings
         monitors = list(settings.anchors)
         for lb in (*settings.loadbalancers, *settings.templates):
             usage = _NameUsage(lb.name)
@@ -130,17 +130,17 @@ class NameCapacity:
                 usage.add_check(endpoint.address, endpoint.monitor, endpoint.address)
             for source in lb.sources:
                 usage.add_targets(source, self._stored_targets.get(source.place, ()), "")
-            self._count(usage, 1)
+            self._tally(usage, 1)
             patterns = (pattern for source in lb.sources for pattern in source.patterns)
             monitors += (endpoint.monitor for endpoint in (*lb.endpoints, *patterns))
-        authorities = {check.http.ca.value for check in monitors if check.http and check.http.ca}
-        self.list_bytes += len(encode(list(authorities)))
+        ca_bundles = {check.http.ca.value for check in monitors if check.http and check.http.ca}
+        self.list_bytes += len(encode(list(ca_bundles)))
         for name, targets in stored_names(self._stored_targets):
-            self._count(self._declared_usage(name, decode_declarations(targets)), 1)
+            self._tally(self._declared_usage(name, decode_declarations(targets)), 1)
         for (name, _), rrset in (self._released or {}).items():
             if table_of(name, settings.name_tables):
                 size = _RRSETS_BYTES + _ADDRESS_BYTES * len(rrset.addresses)
-                self._count(_NameUsage(name, state_bytes=size, texts={name, *rrset.addresses}), 1)
+                self._tally(_NameUsage(name, state_bytes=size, texts={name, *rrset.addresses}), 1)
 
     def _declared_usage(self, name: str, declarations: Declarations) -> _NameUsage:
         usage, table = _NameUsage(name), table_of(name, self._settings.name_tables)
@@ -151,37 +151,37 @@ class NameCapacity:
         for entry in declarations:
             targets.setdefault((entry.source, entry.path or base_path), set()).update(entry.targets)
             usage.texts.update((name, entry.namespace, entry.label, entry.path))
-            for row in entry.targets:
-                usage.texts.update((row.host, row.path, row.name, row.address, row.site))
+            for t in entry.targets:
+                usage.texts.update((t.host, t.path, t.name, t.address, t.site))
             usage.state_bytes += _DECLARATION_BYTES * (1 + len(entry.targets))
         for source in (source for lb in templates for source in lb.sources):
-            for (id_, path), group in targets.items():
-                if id_ == self._ids[source.place]:
-                    usage.add_targets(source, group, path)
+            for (target_source_id, path), source_targets in targets.items():
+                if target_source_id == self._ids[source.place]:
+                    usage.add_targets(source, source_targets, path)
         usage.state_bytes += len(templates) * (_RRSETS_BYTES + _ADDRESS_BYTES * len(usage.checks))
         return usage
 
-    def _count(self, usage: _NameUsage, sign: int) -> None:
+    def _tally(self, usage: _NameUsage, sign: int) -> None:
         """Add a name's usage to the totals, or subtract it if ``sign`` is -1."""
-        self.endpoints += sign * usage.checks.total()
+        self.endpoint_count += sign * usage.checks.total()
         self.list_bytes += sign * usage.list_bytes
         self.state_bytes += sign * usage.state_bytes
         for text in usage.texts:
-            self._texts[text] += sign
-            if self._texts[text] == max(sign, 0):
+            self._text_refcounts[text] += sign
+            if self._text_refcounts[text] == max(sign, 0):
                 self.state_bytes += sign * round(_BYTES_PER_CHARACTER * len(text.encode()))
         for address, count in usage.checks.items():
             sizes = self._sizes_by_address.setdefault(address, ([], []))
             self.list_bytes -= _neighbours_bytes(*sizes)
-            for values, value in zip(sizes, (len(usage.name) + 3, count), strict=True):
+            for sorted_sizes, size in zip(sizes, (len(usage.name) + 3, count), strict=True):
                 if sign > 0:
-                    insort(values, value)
+                    insort(sorted_sizes, size)
                 else:
-                    values.remove(value)
+                    sorted_sizes.remove(size)
             self.list_bytes += _neighbours_bytes(*sizes)
 
 
-def _without_addresses(declarations: Declarations) -> Counter[object]:
+def _shape_without_addresses(declarations: Declarations) -> Counter[object]:
     return Counter((d[:4], len(t.name), t.path, t.site) for d in declarations for t in d.targets)
 
 

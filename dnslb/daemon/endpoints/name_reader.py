@@ -11,7 +11,7 @@ import trio
 from dnslb.api.alert_kinds import Kind
 from dnslb.config.tables.kubernetes_source import K8S, parse_url
 from dnslb.daemon.endpoints.kubernetes_discovery.advice import SourceProblem
-from dnslb.daemon.endpoints.kubernetes_discovery.objects import is_published
+from dnslb.daemon.endpoints.kubernetes_discovery.objects import is_publishable
 from dnslb.daemon.endpoints.name_alerts import Problems, refusal_problems, unreadable_problem
 from dnslb.daemon.endpoints.name_capacity import NameCapacity, ReleasedRRsets
 from dnslb.daemon.endpoints.name_sources import HostLookup, NameSource, open_source
@@ -29,9 +29,9 @@ from dnslb.model.names import is_within
 from dnslb.model.state.decision_settings import Settings
 from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import Resolver
-from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigChoice
+from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigSelector
 
-LOOKUPS_MAX = 20
+CONCURRENT_LOOKUPS_MAX = 20
 """The maximum number of concurrent DNS lookups."""
 
 
@@ -41,13 +41,13 @@ class NameReader:
     def __init__(
         self,
         clock: Clock,
-        resolver: Callable[[], Resolver],
-        kubeconfigs: KubeconfigChoice,
+        get_resolver: Callable[[], Resolver],
+        kubeconfigs: KubeconfigSelector,
         on_change: Callable[[], None] = lambda: None,
     ) -> None:
-        limiter = trio.CapacityLimiter(LOOKUPS_MAX)
+        limiter = trio.CapacityLimiter(CONCURRENT_LOOKUPS_MAX)
         self._open = partial(open_source, kubeconfigs=kubeconfigs, on_change=on_change)
-        self._look_up = partial(HostLookup, resolver, clock, limiter, on_change)
+        self._look_up = partial(HostLookup, get_resolver, clock, limiter, on_change)
         self._sources: dict[str, NameSource] = {}
         self._lookups: dict[str, HostLookup] = {}
         # The refusals of each table, by domain. They stay while their source cannot be read.
@@ -55,50 +55,50 @@ class NameReader:
         self.problems: Problems = {}
         # Whether every source and lookup has had a result or has failed.
         self.has_all_responses = False
-        # The sources whose names the last `read` has covered completely.
+        # The sources whose names the last `read_changes` has covered completely.
         self.readable_sources: tuple[str, ...] = ()
 
     @property
     def watchers(self) -> list[NameSource | HostLookup]:
-        """The sources and lookups that the last `read` needed."""
+        """The sources and lookups that the last `read_changes` needed."""
         return [*self._sources.values(), *self._lookups.values()]
 
-    def read(
+    def read_changes(
         self, settings: Settings, stored_targets: DiscoveredTargets, released: ReleasedRRsets = None
     ) -> dict[str, tuple[Target, ...]]:
         """Return the changes to the stored names in ``declared``, and update `problems`."""
         tables = settings.name_tables
-        source_keys = (key for table in tables for key in table.places)
+        source_keys = (key for table in tables for key in table.sources)
         self._sources = {key: self._sources.get(key) or self._open(key) for key in source_keys}
         by_source = {key: source.objects for key, source in self._sources.items()}
-        readings = {key: objects for key, objects in by_source.items() if objects is not None}
-        self._update_lookups(tables, readings, stored_targets)
+        objects_by_key = {key: objects for key, objects in by_source.items() if objects is not None}
+        self._update_lookups(tables, objects_by_key, stored_targets)
         self.problems, refusals = {}, {}
         changes: dict[str, tuple[Target, ...]] = {}
         reserve = NameCapacity(settings, stored_targets, released).reserve
         for table in tables:
             declarations = _stored_declarations(table, tables, stored_targets)
             declarers = {
-                key: [self._resolve(item, key, table) for item in readings[key]]
-                for key in table.places
-                if key in readings
+                key: [self._resolve(declarer, key, table) for declarer in objects_by_key[key]]
+                for key in table.sources
+                if key in objects_by_key
             }
-            result = admit(table, tables, declarations, declarers, settings.dns_names, reserve)
-            changes |= _changes_between(declarations, result.names)
-            earlier = self._refusals.get(table.domain, ())
-            unread = set(table.places).difference(readings)
-            refusals[table.domain] = result.refusals + [r for r in earlier if r.place in unread]
+            admission = admit(table, tables, declarations, declarers, settings.dns_names, reserve)
+            changes |= _changes_between(declarations, admission.declarations_by_name)
+            prev = self._refusals.get(table.domain, ())
+            unread = set(table.sources).difference(objects_by_key)
+            refusals[table.domain] = admission.refusals + [r for r in prev if r.place in unread]
         self._refusals = refusals
         self.problems |= refusal_problems(chain.from_iterable(refusals.values()))
-        self._note_source_states(readings, stored_targets)
+        self._update_source_states(objects_by_key, stored_targets)
         return changes
 
-    def _note_source_states(self, read_keys: Collection[str], targets: DiscoveredTargets) -> None:
+    def _update_source_states(self, read_keys: Collection[str], targets: DiscoveredTargets) -> None:
         """Add the sources' problems, and update `readable_sources` and `has_all_responses`."""
         for key, source in self._sources.items():
             if problem := source.problem:
                 problem = problem if key in read_keys else unreadable_problem(key, problem, targets)
-                self.problems[Kind.ENDPOINTS_FROM, _subject(key)] = problem
+                self.problems[Kind.ENDPOINTS_FROM, _alert_subject(key)] = problem
         is_resolved = all(lookup.problem is not None for lookup in self._lookups.values())
         self.readable_sources = tuple(read_keys) if is_resolved else ()
         self.has_all_responses = is_resolved and all(
@@ -108,23 +108,23 @@ class NameReader:
     def _update_lookups(
         self,
         tables: Sequence[NameTable],
-        readings: Mapping[str, Sequence[DeclaringObject]],
+        objects_by_key: Mapping[str, Sequence[DeclaringObject]],
         targets: DiscoveredTargets,
     ) -> None:
-        names = dict.fromkeys(
+        host_names = dict.fromkeys(
             name
             for table in tables
-            for key in table.places
-            for declarer in readings.get(key, ())
+            for key in table.sources
+            for declarer in objects_by_key.get(key, ())
             for name in _host_names(declarer, table)
         )
         hosts_of: dict[str, list[str]] = {}
-        for _, entries in stored_names(targets) if names.keys() - self._lookups.keys() else ():
+        for _, entries in stored_names(targets) if host_names.keys() - self._lookups.keys() else ():
             for target in entries:
                 hosts_of.setdefault(target.name, []).append(target.host)
         self._lookups = {
             name: self._lookups.get(name) or self._look_up(name, hosts_of.get(name.rstrip("."), ()))
-            for name in names
+            for name in host_names
         }
 
     def _resolve(self, declarer: DeclaringObject, key: str, table: NameTable) -> DeclaringObject:
@@ -144,7 +144,7 @@ class NameReader:
             if reason:
                 reasons.append(f"{name} {reason}")
             if lookup.problem and (hosts or len(declarer.targets) > 1):
-                self.problems[Kind.ENDPOINTS_FROM, _subject(key)] = SourceProblem(
+                self.problems[Kind.ENDPOINTS_FROM, _alert_subject(key)] = SourceProblem(
                     f"{key}: {reasons[-1]}; dnslb keeps any addresses that it last had",
                     f"run `getent ahosts {name}` on this machine to check the lookup",
                 )
@@ -162,17 +162,17 @@ def _stored_declarations(
 
 
 def _changes_between(
-    old: Mapping[str, Declarations], new: Mapping[str, Declarations]
+    old_map: Mapping[str, Declarations], new_map: Mapping[str, Declarations]
 ) -> dict[str, tuple[Target, ...]]:
     """Return the stored form of each name that has changed; () for an undeclared name."""
-    names = (name for name in {*old, *new} if new.get(name) != old.get(name))
-    return {DECLARED + n: encode_declarations(new.get(n, ())) for n in sorted(names)}
+    names = (name for name in {*old_map, *new_map} if new_map.get(name) != old_map.get(name))
+    return {DECLARED + n: encode_declarations(new_map.get(n, ())) for n in sorted(names)}
 
 
-def _addresses_to_publish(lookup: HostLookup, key: str) -> tuple[list[str], str | None]:
+def _addresses_to_publish(lookup: HostLookup, source_key: str) -> tuple[list[str], str | None]:
     """Return a host name's addresses that a source publishes, and any problem as a predicate."""
-    source = parse_url(key) if key.startswith(K8S) else None
-    hosts = [host for host in lookup.addresses if source is None or is_published(source, host)]
+    source = parse_url(source_key) if source_key.startswith(K8S) else None
+    hosts = [host for host in lookup.addresses if source is None or is_publishable(source, host)]
     if source and lookup.addresses and not (hosts or lookup.problem):
         return hosts, f"has no address for publish={source.publish}"
     return hosts, lookup.problem
@@ -193,24 +193,24 @@ def _host_names(declarer: DeclaringObject, table: NameTable) -> Iterator[str]:
         yield from (name for name in names if not is_own_name(name))
 
 
-def _subject(key: str) -> str:
+def _alert_subject(source_key: str) -> str:
     """Return the subject of a source's alert. A file may also be a source of endpoints."""
-    return key if key.startswith(K8S) else f"names in {key}"
+    return source_key if source_key.startswith(K8S) else f"names in {source_key}"
 
 
 async def read_names_once(
     settings: Settings,
-    resolver: Callable[[], Resolver],
-    kubeconfigs: KubeconfigChoice,
-    released: ReleasedRRsets = None,
+    get_resolver: Callable[[], Resolver],
+    kubeconfigs: KubeconfigSelector,
+    released_rrsets: ReleasedRRsets = None,
 ) -> tuple[DiscoveredTargets, list[SourceProblem]]:
     """Return the names that a new installation would store, and all problems, for ``check``."""
-    reader, done = NameReader(Clock(), resolver, kubeconfigs), set[object]()
+    reader, read_watchers = NameReader(Clock(), get_resolver, kubeconfigs), set[object]()
     while True:
-        declarations = reader.read(settings, {}, released)
-        if not (batch := [follower for follower in reader.watchers if follower not in done]):
+        declarations = reader.read_changes(settings, {}, released_rrsets)
+        if not (batch := [watcher for watcher in reader.watchers if watcher not in read_watchers]):
             return declarations, list(reader.problems.values())
-        done.update(batch)
+        read_watchers.update(batch)
         async with trio.open_nursery() as nursery:
-            for follower in batch:
-                nursery.start_soon(follower.read_once)
+            for watcher in batch:
+                nursery.start_soon(watcher.read_once)

@@ -9,14 +9,14 @@ import trio
 
 from dnslb.config.tables.kubernetes_source import ALL_NAMESPACES, K8S, parse_url
 from dnslb.daemon.endpoints.kubernetes_discovery.advice import SourceProblem
-from dnslb.daemon.endpoints.kubernetes_discovery.declaring_objects import read_object, with_targets
+from dnslb.daemon.endpoints.kubernetes_discovery.declaring_objects import declarations, parse_object
 from dnslb.daemon.endpoints.kubernetes_discovery.watch import ObjectWatch
 from dnslb.daemon.endpoints.target_file import FIX_ADVICE, TargetFile, read_names
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.name_admission import DeclaringObject
 from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import RecordTracker, Resolver
-from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigChoice
+from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigSelector
 
 POLL_INTERVAL_S = 1.0
 _JSON_POLL_INTERVAL_S = 0.5
@@ -31,13 +31,13 @@ class KubernetesNameSource:
     """
 
     def __init__(
-        self, source_key: str, kubeconfigs: KubeconfigChoice, on_change: Callable[[], None]
+        self, source_key: str, kubeconfigs: KubeconfigSelector, on_change: Callable[[], None]
     ) -> None:
-        kinds = [source := parse_url(source_key)]
+        sources = [source := parse_url(source_key)]
         if source.resource == "httproutes":
-            kinds += [source._replace(resource="gateways", namespace=ALL_NAMESPACES, selector="")]
+            sources += [source._replace(resource="gateways", namespace=ALL_NAMESPACES, selector="")]
         self._watches = [
-            ObjectWatch(kind, kubeconfigs, read_object, source_key, on_change) for kind in kinds
+            ObjectWatch(s, kubeconfigs, parse_object, source_key, on_change) for s in sources
         ]
 
     @property
@@ -50,7 +50,7 @@ class KubernetesNameSource:
         declarers, gateways = self._watches[0].current_objects, self._watches[-1].current_objects
         if declarers is None or gateways is None:
             return None
-        return tuple(with_targets(declarers, gateways))
+        return tuple(declarations(declarers, gateways))
 
     async def run(self) -> None:
         async with trio.open_nursery() as nursery:
@@ -69,7 +69,7 @@ class FileNames:
     def __init__(self, path: str, on_change: Callable[[], None]) -> None:
         is_json = path.endswith(".json")
         self._file = TargetFile(path, read_names, detects_truncation=is_json)
-        self._poll_s = _JSON_POLL_INTERVAL_S if is_json else POLL_INTERVAL_S
+        self._poll_interval_s = _JSON_POLL_INTERVAL_S if is_json else POLL_INTERVAL_S
         self._on_change = on_change
         self.objects: Sequence[DeclaringObject] | None = None
         # Why `objects` is None, or else a flaw that does not prevent their use.
@@ -78,7 +78,7 @@ class FileNames:
     async def run(self) -> None:
         while True:
             await self._poll()
-            await trio.sleep(self._poll_s)
+            await trio.sleep(self._poll_interval_s)
 
     async def read_once(self) -> None:
         while self.objects is None and self.problem is None:
@@ -86,7 +86,7 @@ class FileNames:
 
     async def _poll(self) -> None:
         try:
-            objects = await self._file.targets()
+            objects = await self._file.poll_entries()
             problem = self._file.warning
         except InvalidValue as error:
             objects, problem = None, SourceProblem(str(error), FIX_ADVICE)
@@ -99,7 +99,7 @@ NameSource = KubernetesNameSource | FileNames
 
 
 def open_source(
-    source_key: str, kubeconfigs: KubeconfigChoice, on_change: Callable[[], None]
+    source_key: str, kubeconfigs: KubeconfigSelector, on_change: Callable[[], None]
 ) -> NameSource:
     if source_key.startswith(K8S):
         return KubernetesNameSource(source_key, kubeconfigs, on_change)
@@ -134,7 +134,7 @@ class HostLookup:
 
     async def read_once(self) -> None:
         async with self._limiter:
-            result = sorted(await self._tracker.records()), self._tracker.problem
+            result = sorted(await self._tracker.poll_records()), self._tracker.problem
         if result != (self.addresses, self.problem):
             self.addresses, self.problem = result
             self._on_change()

@@ -15,19 +15,19 @@ from dnslb.model.names import plain_name
 from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import LookupFailed, Resolver
 
-Origin = Literal["wildcard", "other", "unclear"]
+ResponseOrigin = Literal["wildcard", "other", "unclear"]
 """What answers for a host name."""
 RECHECK_INTERVAL_S = 10.0
 _UNUSED_LABEL = "dnslb-wildcard-test"
-STEP = (
+WILDCARD_ADVICE = (
     "give that host name address records of its own, or list the servers' addresses in endpoints "
     "instead"
 )
 
 
-def covering_wildcard(host: str, names: Iterable[str]) -> str | None:
-    """Return the closest wildcard among the load balancers ``names`` that may answer for a host."""
-    wildcards = (plain_name(name) for name in names if name.startswith("*."))
+def covering_wildcard(host: str, lb_names: Iterable[str]) -> str | None:
+    """Return the closest wildcard among the load balancers ``lb_names`` that may answer for a host."""
+    wildcards = (plain_name(name) for name in lb_names if name.startswith("*."))
     matches = (wildcard for wildcard in wildcards if host.removesuffix(".").endswith(wildcard[1:]))
     return max(matches, key=len, default=None)
 
@@ -41,7 +41,7 @@ class WildcardTest:
         self._resolver = resolver
         self._clock = clock
         self._due_mono = float("-inf")
-        self.origin: Origin = "other"
+        self.origin: ResponseOrigin = "other"
         """The result of the last test."""
 
     async def refresh(self) -> None:
@@ -57,7 +57,7 @@ class WildcardTest:
             return f"the host name {self._host} is skipped, because it resolves through {text}"
         return f"cannot tell whether {self._host} resolves through {text}, so no address is removed"
 
-    async def _test(self) -> Origin:
+    async def _test(self) -> ResponseOrigin:
         try:
             if not (host_addresses := await self._addresses_below(self._host)):
                 return "other"

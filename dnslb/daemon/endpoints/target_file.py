@@ -57,33 +57,33 @@ class TargetFile(Generic[V]):
         self._pending_stat: BackgroundCall[os.stat_result] | None = None
         self._seen_signature: object = None
         self._read_signature: object = None
-        self._targets: tuple[V, ...] | None = None
+        self._entries: tuple[V, ...] | None = None
         self._problem = ""
         # The warnings about a file that is used despite them.
         self.warning: SourceProblem | None = None
 
-    async def targets(self) -> tuple[V, ...] | None:
+    async def poll_entries(self) -> tuple[V, ...] | None:
         """Return the file's entries, or None until it has first been read.
 
         Raises `InvalidValue` while the file is invalid.
         """
-        signature = await self._in_thread(self._signature)
+        signature = await self._run_in_thread(self._stat_signature)
         is_stable = signature == self._seen_signature
-        reads_early = self._detects_truncation and self._targets is not None
-        is_due = signature != self._read_signature and (is_stable or reads_early)
-        if is_due and await self._in_thread(lambda: self._parse(is_stable=is_stable)):
+        may_read_early = self._detects_truncation and self._entries is not None
+        is_due = signature != self._read_signature and (is_stable or may_read_early)
+        if is_due and await self._run_in_thread(lambda: self._try_reload(is_stable=is_stable)):
             self._read_signature = signature
         self._seen_signature = signature
         if self._problem:
             raise InvalidValue(self._problem)
-        return self._targets
+        return self._entries
 
-    async def _in_thread(self, function: Callable[[], T]) -> T:
+    async def _run_in_thread(self, function: Callable[[], T]) -> T:
         return await trio.to_thread.run_sync(
             function, abandon_on_cancel=True, limiter=self._thread_limiter
         )
 
-    def _signature(self) -> object:
+    def _stat_signature(self) -> object:
         """Return the targets file's inode, modification time, size and permissions, or the errno
         if `stat` fails.
 
@@ -103,7 +103,7 @@ class TargetFile(Generic[V]):
         permissions = file_stat.st_mode, file_stat.st_uid, file_stat.st_gid
         return file_stat.st_ino, file_stat.st_mtime_ns, file_stat.st_size, permissions
 
-    def _parse(self, *, is_stable: bool) -> bool:
+    def _try_reload(self, *, is_stable: bool) -> bool:
         """Read the file, and return whether the result was used."""
         warnings: list[TargetWarning] = []
         try:
@@ -112,17 +112,17 @@ class TargetFile(Generic[V]):
             if is_stable:
                 self._problem = str(error)
             return is_stable
-        if not (is_stable or set(entries).issuperset(self._targets or ())):
+        if not (is_stable or set(entries).issuperset(self._entries or ())):
             return False
-        self._targets = entries
-        self._problem, self.warning = "", _summary(warnings) if warnings else None
+        self._entries = entries
+        self._problem, self.warning = "", _summarize_warnings(warnings) if warnings else None
         return True
 
 
-def _summary(warnings: list[TargetWarning]) -> SourceProblem:
+def _summarize_warnings(warnings: list[TargetWarning]) -> SourceProblem:
     headline = max(warnings, key=lambda warning: warning.is_ignored)
     suffix = f" (and {plural(len(warnings) - 1, 'more warning')})" if warnings[1:] else ""
-    step = (
+    hint = (
         "fix the file; dnslb is using it despite the warnings. Run dnslb check to list all warnings"
     )
-    return SourceProblem(headline.text + suffix, step, "warning" if headline.is_ignored else "info")
+    return SourceProblem(headline.text + suffix, hint, "warning" if headline.is_ignored else "info")

@@ -39,18 +39,18 @@ class ActiveConfigHandover:
         successful read at each provider.
         """
         context = self._context
-        config = context.wanted_config()
+        config = context.get_wanted_config()
         if config is None or config.term == self._tried_term or mono_s() < self._due_mono:
             return
         self._due_mono = mono_s() + SEARCH_INTERVAL_S
-        targets = self._targets(config.active, read)
+        targets = self._probe_targets(config.config, read)
         minimum = max(sum(provider not in unreachable for provider in targets), 1)
         # Only a member that has this digest, and could lead now, runs the probes.
-        replies = await self._successors.request_probes(ProbeRequest(config.active.digest, targets))
+        replies = await self._successors.request_probes(ProbeRequest(config.config.digest, targets))
         candidates = (
             m for m, reply in replies.items() if sum(map(bool, reply.successes.values())) >= minimum
         )
-        if (member := next(candidates, None)) is None or context.wanted_config() != config:
+        if (member := next(candidates, None)) is None or context.get_wanted_config() != config:
             return
         self._tried_term = config.term
         own_id, cause = context.instance_id, "it does not have the active configuration"
@@ -64,7 +64,7 @@ class ActiveConfigHandover:
             )
         context.record_event("transfer", text)
 
-    def _targets(
+    def _probe_targets(
         self, active_config: ConfigView, read: Mapping[str, ProbeTarget]
     ) -> dict[str, ProbeTarget]:
         """Return a name of the active configuration to probe at each provider.

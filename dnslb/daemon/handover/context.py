@@ -17,7 +17,7 @@ class WantedConfig(NamedTuple):
     """The active configuration, which the leader of ``term`` lacks."""
 
     term: int
-    active: ConfigView
+    config: ConfigView
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +35,7 @@ class HandoverContext:
     """Whether this instance runs with a valid configuration, and could take the lease now."""
     alerts: Alerts
     record_event: EventRecorder
-    wanted_config: Callable[[], WantedConfig | None]
+    get_wanted_config: Callable[[], WantedConfig | None]
     """Returns None unless this leader should give way to a member with the active configuration."""
 
 

@@ -89,13 +89,13 @@ class Follower:
         settings, targets, start_mono = self._context.settings(), request.targets, mono_s()
         if request.digest != settings.digest or not self._context.is_ready():
             return ProbeReply({})
-        stalled = {name for name, (target, _) in self._unreachable.items() if target.is_stalled}
-        probes = self._probes.of(
+        stalled_ids = {name for name, (target, _) in self._unreachable.items() if target.is_stalled}
+        probes = self._probes.for_providers(
             provider
             for provider, target in targets.items()
             if target.name in settings.names_with_templates
             and settings.provider_of(target.name).name == provider
-            and not (target.is_stalled and provider in stalled)
+            and not (target.is_stalled and provider in stalled_ids)
         )
         healthy_providers = [provider for provider in probes if targets[provider].failing_s is None]
 
@@ -104,7 +104,7 @@ class Follower:
             since_mono = -math.inf if failing_s is None else start_mono - failing_s
             return probes[provider].count_successes(since_mono)
 
-        async def probe_failing(provider: str) -> None:
+        async def probe_failing_provider(provider: str) -> None:
             probes[provider].start(targets[provider])
             await probes[provider].wait()
             if count_successes(provider):
@@ -117,7 +117,7 @@ class Follower:
         with trio.move_on_after(REPLY_S_MAX):
             async with trio.open_nursery() as nursery:
                 for provider in sorted(probes.keys() - healthy_providers):
-                    nursery.start_soon(probe_failing, provider)
+                    nursery.start_soon(probe_failing_provider, provider)
         return ProbeReply({provider: count_successes(provider) for provider in probes})
 
     def raise_alert(
@@ -138,20 +138,20 @@ class Follower:
         self._update_alert()
 
     def _update_alert(self) -> None:
-        alerts, instance = self._context.alerts, self._context.instance_id
+        alerts, own_id = self._context.alerts, self._context.instance_id
         if not self._unreachable:
-            alerts.clear(PROVIDER_UNREACHABLE, instance)
+            alerts.clear(PROVIDER_UNREACHABLE, own_id)
             return
         cause = error_text({provider: error for provider, (_, error) in self._unreachable.items()})
         servers = (self._unreachable_servers[provider] for provider in self._unreachable)
-        until = f"when {instance} can reach the provider again"
+        expiry = f"when {own_id} can reach the provider again"
         if any(target.is_stalled for target, _ in self._unreachable.values()):
-            until = f"after {STALL_EXPIRY_S / 60:g} min, since only the leader can test a write"
+            expiry = f"after {STALL_EXPIRY_S / 60:g} min, since only the leader can test a write"
         alerts.put(
             "warning",
             PROVIDER_UNREACHABLE,
-            instance,
+            own_id,
             f"this member has handed over the leadership because {cause}",
-            f"check the route, firewall and credentials on {instance}; this alert clears {until}",
+            f"check the route, firewall and credentials on {own_id}; this alert clears {expiry}",
             AlertFacts(server=next(filter(None, servers), "")),
         )

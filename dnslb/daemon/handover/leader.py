@@ -44,10 +44,10 @@ from dnslb.net.clock import mono_s
 
 PROBE_INTERVAL_S = 2.0
 """The shortest time between a response of a provider and the next probe."""
-HANGS_S = 2.0
+HANG_S = 2.0
 """A write counts as hung once it has taken this long and twice as long as the previous one."""
-FAST_ROUNDS, PAUSE_S = 6, 5.0
-"""After `FAST_ROUNDS` probe rounds in one outage, further rounds are `PAUSE_S` apart."""
+FAST_ROUNDS, ROUND_PAUSE_S = 6, 5.0
+"""After `FAST_ROUNDS` probe rounds in one outage, further rounds are `ROUND_PAUSE_S` apart."""
 
 
 class Handover:
@@ -63,7 +63,7 @@ class Handover:
         self._policy = HandoverPolicy()
         self._probes = ProviderProbes(context.bundles, lambda: successors.others + 1)
         self.follower = Follower(self._probes, context)
-        self._active_config = ActiveConfigHandover(successors, context)
+        self._config_handover = ActiveConfigHandover(successors, context)
         self._targets: dict[str, ProbeTarget] = {}
         """The probe target for each provider: a load balancer whose zone was read successfully."""
         self._unresponsive_providers: set[str] = set()
@@ -86,10 +86,10 @@ class Handover:
             try:
                 while True:
                     inherited_handovers = await self.follower.run()
-                    is_cut_off = self.follower.clear_alert()
+                    had_provider_outage = self.follower.clear_alert()
                     if inherited_handovers is not None:
                         self._policy.record_handover(inherited_handovers, mono_s())
-                    elif is_cut_off:
+                    elif had_provider_outage:
                         # An election or an operator undid our handover; that is not flapping.
                         self._policy.end_backoff()
                     await self._run_as_leader()
@@ -126,7 +126,7 @@ class Handover:
             case WriteEnded(outcome):
                 # Some refusals also have an unknown outcome, but they arrive at once.
                 zone, result = outcome.plan.zone, outcome.result
-                may_hang = outcome.took_s >= HANGS_S
+                may_hang = outcome.took_s >= HANG_S
             case MarkerClaimEnded():
                 zone, result, may_hang = event.zone, event.failure, True
             case _:
@@ -150,7 +150,7 @@ class Handover:
         if retry_after_s is None:
             self._unresponsive_providers.add(provider)
         elif probe is not None:
-            probe.record_reached(retry_after_s)
+            probe.record_response(retry_after_s)
             self._unresponsive_providers.discard(provider)
         return provider
 
@@ -162,7 +162,7 @@ class Handover:
                 self._policy.outages.clear()
             elif providers := self._due_providers():
                 await self._run_probe_round(providers)
-            await self._active_config.step(self._policy.outages, self._targets)
+            await self._config_handover.step(self._policy.outages, self._targets)
             await trio.sleep(self._pause_s())
 
     def _pause_s(self) -> float:
@@ -170,13 +170,13 @@ class Handover:
         if not outages:
             return TICK_S
         successes_needed = self._policy.successes_needed(mono_s())
-        is_closing_in = any(
+        has_partial_successes = any(
             0 < reply.successes.get(provider, 0) < successes_needed
             for reply in self._replies.values()
             for provider in outages
         )
-        is_new = any(outage.rounds < FAST_ROUNDS for outage in outages.values())
-        return 0.0 if is_new or is_closing_in else PAUSE_S
+        has_recent_outage = any(outage.rounds < FAST_ROUNDS for outage in outages.values())
+        return 0.0 if has_recent_outage or has_partial_successes else ROUND_PAUSE_S
 
     def _due_providers(self) -> set[str]:
         """Return the providers to probe in this round."""
@@ -187,13 +187,13 @@ class Handover:
             provider
             for plan, zone in zone_by_plan.items()
             for provider in (settings.provider_of(zone).name,)
-            if now - self._write_starts[plan] >= max(HANGS_S, 2 * self._write_s.get(provider, 0.0))
+            if now - self._write_starts[plan] >= max(HANG_S, 2 * self._write_s.get(provider, 0.0))
         }
         due_providers = {*self._policy.outages, *self._unanswered_calls.stalled_providers(now)}
         for provider, bundle in self._context.bundles.items():
             probe = self._probes.get(provider)
-            is_quiet = probe is not None and now - probe.reached_mono >= PROBE_INTERVAL_S
-            if is_quiet and (
+            is_probe_due = probe is not None and now - probe.reached_mono >= PROBE_INTERVAL_S
+            if is_probe_due and (
                 bundle.is_watched or provider in self._unresponsive_providers | hung_providers
             ):
                 due_providers.add(provider)
@@ -210,16 +210,16 @@ class Handover:
         targets = {
             provider: replace(target, is_stalled=provider in stalls)
             for provider in self._context.bundles
-            if (target := self._target(provider)) is not None
+            if (target := self._probe_target(provider)) is not None
         }
         for provider in policy.outages.keys() - targets.keys():
             del policy.outages[provider]
-        probes = self._probes.of(sorted(providers & targets.keys()))
+        probes = self._probes.for_providers(sorted(providers & targets.keys()))
         for provider, probe in probes.items():
             # If another member reaches the provider, probe again even while our last probe hangs:
             # the provider may have recovered for everyone.
             is_reached = any(reply.successes.get(provider) for reply in self._replies.values())
-            probe.start(targets[provider], overlap=is_reached)
+            probe.start(targets[provider], allow_overlap=is_reached)
         self._replies = {}
         async with trio.open_nursery() as nursery:
             if policy.outages and not policy.is_backing_off(start_mono):
@@ -231,8 +231,10 @@ class Handover:
                     await trio.sleep_forever()
         for provider, probe in probes.items():
             self._record_round(provider, probe, targets[provider], start_mono)
-        is_limited = {name: probe.is_limited for name, probe in self._probes.of(targets).items()}
-        successor = policy.choose_successor(is_limited, self._replies, mono_s())
+        limited_flags = {
+            name: probe.has_limits for name, probe in self._probes.for_providers(targets).items()
+        }
+        successor = policy.choose_successor(limited_flags, self._replies, mono_s())
         if successor is not None and self._context.is_leader():
             await self._hand_over(successor, targets)
 
@@ -267,45 +269,45 @@ class Handover:
             provider: replace(targets[provider], failing_s=now - outage.since_mono)
             for provider, outage in outages.items()
         }
-        digest, handovers = self._context.settings().digest, self._policy.recent_handovers(now)
-        request = ProbeRequest(digest, {**targets, **failing_targets}, handovers)
+        digest, handover_count = self._context.settings().digest, self._policy.recent_handovers(now)
+        request = ProbeRequest(digest, {**targets, **failing_targets}, handover_count)
         self._replies = await self._successors.request_probes(request)
 
     async def _hand_over(self, member: str, targets: Mapping[str, ProbeTarget]) -> None:
-        probes = self._probes.of(sorted(self._policy.failed_providers(mono_s())))
+        probes = self._probes.for_providers(sorted(self._policy.failed_providers(mono_s())))
         errors = {provider: probe.error or "no response" for provider, probe in probes.items()}
         servers = {provider: probe.unreachable_server for provider, probe in probes.items()}
         for provider, failure in self._unanswered_calls.stalled_providers(mono_s()).items():
             if provider in probes:
                 errors[provider], servers[provider] = failure.sentence, failure.silent_server
-        instance, msg = self._context.instance_id, error_text(errors)
+        own_id, msg = self._context.instance_id, error_text(errors)
         self._policy.record_attempt(member, mono_s())
         try:
             successor = await self._successors.hand_over(member)
         except CommandRefused as refusal:
             text = (
-                f"{instance} tried to hand over the leadership because {msg}; the handover failed: "
+                f"{own_id} tried to hand over the leadership because {msg}; the handover failed: "
                 f"{refusal}"
             )
             self._context.record_event("transfer", text)
             return
-        text = f"{instance} handed the leadership over to {successor} because {msg}"
+        text = f"{own_id} handed the leadership over to {successor} because {msg}"
         self._context.record_event("transfer", text)
         self.follower.raise_alert(targets, errors, servers)
 
-    def _target(self, provider: str) -> ProbeTarget | None:
+    def _probe_target(self, provider: str) -> ProbeTarget | None:
         """Return the load balancer to probe the provider with, or None if none uses the provider.
 
         During a long outage the choice is rotated, in case only that load balancer's zone is
         broken.
         """
         settings, outage = self._context.settings(), self._policy.outages.get(provider)
-        last_target, turn = self._targets.get(provider), 0 if outage is None else outage.rounds
+        last_target, tries = self._targets.get(provider), 0 if outage is None else outage.rounds
         configured_names = settings.names_with_templates
-        if last_target is not None and turn < FAST_ROUNDS and last_target.name in configured_names:
+        if last_target is not None and tries < FAST_ROUNDS and last_target.name in configured_names:
             return last_target
         names = [name for name in configured_names if settings.provider_of(name).name == provider]
         if not names:
             return None
-        name = Random(turn // FAST_ROUNDS).choice(names)
+        name = Random(tries // FAST_ROUNDS).choice(names)
         return ProbeTarget(name, calls=1 if last_target is None else last_target.calls)

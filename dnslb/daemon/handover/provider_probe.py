@@ -29,22 +29,22 @@ _CONCURRENCY_MAX = 4
 class ProviderProbe:
     """Probes one DNS provider and tracks whether it is reachable.
 
-    Part of the provider's rate limit is reserved for probes, and ``members`` is the number of
+    Part of the provider's rate limit is reserved for probes, and ``member_count`` is the number of
     cluster members that share it. Probes run in ``nursery`` and are not cancelled when a caller
     stops waiting, because a read through octoDNS can outlast several probe intervals.
     """
 
-    def __init__(self, bundle: ProviderBundle, members: int, nursery: trio.Nursery) -> None:
+    def __init__(self, bundle: ProviderBundle, member_count: int, nursery: trio.Nursery) -> None:
         self.bundle = bundle
         self._nursery = nursery
         limits = bundle.provider.capabilities.call_limits
-        self._budget = RoutineBudget.for_probes(limits, members)
-        self.is_limited = limits is not None
-        self._running = Watchable(0)
+        self._budget = RoutineBudget.for_probes(limits, member_count)
+        self.has_limits = limits is not None
+        self._inflight = Watchable(0)
         self._not_before_mono = -math.inf
         self._success_times: deque[float] = deque(maxlen=SUCCESSES_MAX)
         """The start times of the most recent successful probes, since the last failed probe."""
-        self._succeeded_mono = -math.inf
+        self._last_success_mono = -math.inf
         self.reached_mono = -math.inf
         """When the provider last responded, even if only with a rate-limit error."""
         self.error: str | None = None
@@ -54,67 +54,67 @@ class ProviderProbe:
 
     @property
     def is_running(self) -> bool:
-        return self._running.value > 0
+        return self._inflight.value > 0
 
-    def start(self, target: ProbeTarget, *, overlap: bool = False) -> None:
+    def start(self, target: ProbeTarget, *, allow_overlap: bool = False) -> None:
         """Start a probe, unless one is running or a rate limit or backoff forbids it.
 
-        With ``overlap``, start one even while earlier probes hang.
+        With ``allow_overlap``, start one even while earlier probes hang.
         """
         now, cost = mono_s(), Cost(max(target.calls, 1))
         if self._nursery.cancel_scope.cancel_called:
             return
-        if self._running.value >= (_CONCURRENCY_MAX if overlap else 1):
+        if self._inflight.value >= (_CONCURRENCY_MAX if allow_overlap else 1):
             return
         if now < max(self._not_before_mono, self._budget.ready_mono(cost)):
             return
         self._budget.spend(cost, now)
-        self._running.set(self._running.value + 1)
-        self._nursery.start_soon(self._run, target.name, now)
+        self._inflight.set(self._inflight.value + 1)
+        self._nursery.start_soon(self._run_probe, target.name, now)
 
     async def wait(self) -> None:
         """Wait until no probe is running, or until one has reached the provider."""
         reached_mono = self.reached_mono
-        await self._running.wait_value(lambda count: not count or self.reached_mono > reached_mono)
+        await self._inflight.wait_value(lambda count: not count or self.reached_mono > reached_mono)
 
     def count_successes(self, since_mono: float) -> int:
         """Return the number of consecutive successful probes that began after ``since_mono``.
 
         Returns 0 if the last success is older than `PROBE_AGE_S_MAX`.
         """
-        if mono_s() - self._succeeded_mono > PROBE_AGE_S_MAX:
+        if mono_s() - self._last_success_mono > PROBE_AGE_S_MAX:
             return 0
         return sum(start_mono >= since_mono for start_mono in self._success_times)
 
-    def record_reached(self, retry_after_s: float = 0.0) -> None:
+    def record_response(self, retry_after_s: float = 0.0) -> None:
         """Record a response of the provider, to a probe or to any other call."""
         self.reached_mono, self.error, self.unreachable_server = mono_s(), None, ""
         self._not_before_mono = max(self._not_before_mono, self.reached_mono + retry_after_s)
 
-    async def _run(self, name: str, start_mono: float) -> None:
+    async def _run_probe(self, name: str, start_mono: float) -> None:
         try:
-            await self._read(name)
+            await self._read_zone(name)
         except ProviderError as error:
             self._record_failure(error)
         else:
             self._success_times.append(start_mono)
-            self._succeeded_mono = mono_s()
-            self.record_reached()
+            self._last_success_mono = mono_s()
+            self.record_response()
         finally:
-            self._running.set(self._running.value - 1)
+            self._inflight.set(self._inflight.value - 1)
 
     def _record_failure(self, error: ProviderError) -> None:
         self._success_times.clear()
         if isinstance(error, ProviderTemporary) and error.retry_after_s is not None:
             # Being rate-limited counts as reaching the provider. A new leader would be throttled
             # too, and a handover must not be used to evade the limit.
-            self.record_reached(error.retry_after_s)
+            self.record_response(error.retry_after_s)
             return
         self.error, self.unreachable_server = str(error), error.silent_server
         if isinstance(error, ProviderRefusal) and not self.bundle.is_watched:
             self._not_before_mono = mono_s() + REFUSAL_BACKOFF_S
 
-    async def _read(self, name: str) -> None:
+    async def _read_zone(self, name: str) -> None:
         bundle = self.bundle
         with trio.move_on_after(READ_TIMEOUT_S):
             zone = await bundle.provider.find_zone(name)
@@ -135,12 +135,12 @@ class ProviderProbe:
 class ProviderProbes:
     """The reachability probes for all providers of an instance.
 
-    ``members`` returns the cluster size.
+    ``get_size`` returns the cluster size.
     """
 
-    def __init__(self, bundles: Mapping[str, ProviderBundle], members: Callable[[], int]) -> None:
+    def __init__(self, bundles: Mapping[str, ProviderBundle], get_size: Callable[[], int]) -> None:
         self._bundles = bundles
-        self._members = members
+        self._count_members = get_size
         self._probes: dict[str, ProviderProbe] = {}
         self.nursery: trio.Nursery | None = None
 
@@ -155,10 +155,10 @@ class ProviderProbes:
         if probe is None or probe.bundle is not bundle:
             # The members share the provider's rate limit for probes. Assume at least three, because
             # the bootstrap member starts probing before the others have joined.
-            members = max(self._members(), 3)
-            probe = self._probes[provider] = ProviderProbe(bundle, members, self.nursery)
+            member_count = max(self._count_members(), 3)
+            probe = self._probes[provider] = ProviderProbe(bundle, member_count, self.nursery)
         return probe
 
-    def of(self, providers: Iterable[str]) -> dict[str, ProviderProbe]:
+    def for_providers(self, providers: Iterable[str]) -> dict[str, ProviderProbe]:
         """Return the probes of those ``providers`` that are open."""
         return {name: probe for name in providers if (probe := self.get(name)) is not None}

@@ -18,9 +18,9 @@ STREAK_EXPIRY_S = 120.0
 
 @dataclass(frozen=True, slots=True)
 class _NoResponseStreak:
-    first_mono: float
-    last_mono: float
-    failure: Failure
+    start_mono: float
+    last_failure_mono: float
+    last_failure: Failure
     has_write: bool
 
 
@@ -30,13 +30,13 @@ class UnansweredCalls:
     def __init__(self) -> None:
         self._streaks: dict[str, _NoResponseStreak] = {}
 
-    def record(self, provider: str, failure: Failure, mono: float, *, is_write: bool) -> None:
+    def record(self, provider: str, failure: Failure, now_mono: float, *, is_write: bool) -> None:
         """Record a call that got no response."""
         streak = self._streaks.get(provider)
-        if streak is None or mono - streak.last_mono > STREAK_EXPIRY_S:
-            streak = _NoResponseStreak(mono, mono, failure, False)
+        if streak is None or now_mono - streak.last_failure_mono > STREAK_EXPIRY_S:
+            streak = _NoResponseStreak(now_mono, now_mono, failure, False)
         has_write = is_write or streak.has_write
-        self._streaks[provider] = _NoResponseStreak(streak.first_mono, mono, failure, has_write)
+        self._streaks[provider] = _NoResponseStreak(streak.start_mono, now_mono, failure, has_write)
 
     def end_streak(self, provider: str, *, only_reads: bool = False) -> None:
         """End the provider's streak; with ``only_reads``, only if no write is part of it."""
@@ -44,11 +44,11 @@ class UnansweredCalls:
         if streak is not None and not (only_reads and streak.has_write):
             del self._streaks[provider]
 
-    def stalled_providers(self, mono: float) -> dict[str, Failure]:
+    def stalled_providers(self, now_mono: float) -> dict[str, Failure]:
         """Return the providers that have repeatedly not responded, each with its last failure."""
         return {
-            provider: streak.failure
+            provider: streak.last_failure
             for provider, streak in self._streaks.items()
-            if streak.last_mono - streak.first_mono >= FAILURE_SPACING_S_MIN
-            and mono - streak.last_mono <= STREAK_EXPIRY_S
+            if streak.last_failure_mono - streak.start_mono >= FAILURE_SPACING_S_MIN
+            and now_mono - streak.last_failure_mono <= STREAK_EXPIRY_S
         }

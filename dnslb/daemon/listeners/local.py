@@ -24,8 +24,8 @@ from dnslb.net.listeners import (
     UnixListener,
     bound_port,
     join_address,
-    open_tcp,
-    open_unix,
+    open_tcp_listeners,
+    open_unix_listener,
 )
 
 log = logging.getLogger("dnslb.daemon.listeners")
@@ -60,25 +60,25 @@ class LocalListeners:
             address=str(config.raft.address) if config.raft is not None else "",
         )
 
-    def set_provider(self, provider: str, *, fenced: bool) -> None:
+    def set_provider(self, provider: str, *, is_fenced: bool) -> None:
         """Update `info` after a reload."""
-        self.info.provider, self.info.fenced = provider or None, fenced
+        self.info.provider, self.info.fenced = provider or None, is_fenced
 
     async def open(self) -> None:
         """Open the metrics port and the control socket. Raises `ListenError`."""
         config = self._config
-        self._metrics_listeners = await self._open_port()
+        self._metrics_listeners = await self._open_metrics_port()
         self.info.port = bound_port(self._metrics_listeners[0])
-        self._socket = await open_unix(config.control_socket, group=config.control_group)
+        self._socket = await open_unix_listener(config.control_socket, group=config.control_group)
 
-    async def _open_port(self) -> list[trio.SocketListener]:
+    async def _open_metrics_port(self) -> list[trio.SocketListener]:
         config = self._config
         try:
-            return await open_tcp(config.port, config.listen)
+            return await open_tcp_listeners(config.port, config.listen)
         except ListenError as error:
             if config.is_port_explicit or not error.in_use:
                 raise
-            listeners = await open_tcp(0, config.listen)
+            listeners = await open_tcp_listeners(0, config.listen)
             address = join_address(config.listen, bound_port(listeners[0]))
             log.warning(
                 "port %d is in use; serving metrics at http://%s/metrics instead",
@@ -104,11 +104,11 @@ class LocalListeners:
             on_error=on_error,
             on_refused=self._refused("metrics"),
         )
-        control = ControlServer(handlers, on_error=on_error, on_refused=self._refused("control"))
-        self._servers = [control, metrics_server]
+        api_server = ControlServer(handlers, on_error=on_error, on_refused=self._refused("control"))
+        self._servers = [api_server, metrics_server]
         async with trio.open_nursery() as nursery:
             await nursery.start(metrics_server.serve, self._metrics_listeners)
-            await nursery.start(control.serve, [self._socket])
+            await nursery.start(api_server.serve, [self._socket])
             task_status.started()
 
     def stop_control_server(self) -> None:
@@ -129,14 +129,14 @@ class LocalListeners:
             for listener in (*self._metrics_listeners, *([self._socket] if self._socket else [])):
                 await listener.aclose()
 
-    def _refused(self, listener: str) -> OnRefused:
-        def count(kind: RejectionReason, peer: PeerIdentity, sentence: str) -> None:
-            self._counters.refused_clients[(listener, kind.value)] += 1
-            log.debug("%s: refused %s: %s", listener, peer, sentence)
+    def _refused(self, listener_name: str) -> OnRefused:
+        def record_refusal(reason: RejectionReason, peer: PeerIdentity, message: str) -> None:
+            self._counters.refused_clients[(listener_name, reason.value)] += 1
+            log.debug("%s: refused %s: %s", listener_name, peer, message)
 
-        return count
+        return record_refusal
 
 
 def log_request_error(counters: Counters, error: Exception) -> None:
-    counters.faults += 1
+    counters.exception_count += 1
     log.error("internal error while handling a request", exc_info=error)

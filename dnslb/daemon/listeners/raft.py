@@ -19,7 +19,7 @@ from dnslb.daemon.listeners.raft_tls import RaftTls
 from dnslb.net.clock import mono_s
 from dnslb.net.http.server import HttpServer
 from dnslb.net.http.server_connection import RejectionReason
-from dnslb.net.listeners import PeerIdentity, bound_port, open_tcp
+from dnslb.net.listeners import PeerIdentity, bound_port, open_tcp_listeners
 from dnslb.net.shared_port import SharedPort
 
 log = logging.getLogger("dnslb.daemon.listeners")
@@ -27,7 +27,7 @@ log = logging.getLogger("dnslb.daemon.listeners")
 AcceptPeer = Callable[[trio.abc.Stream, bytes], Awaitable[None]]
 """Serves a connection opened by another member, given the bytes that were already read from it."""
 
-LISTENER = "raft"
+LISTENER_NAME = "raft"
 WARNING_INTERVAL_S = 3600.0
 WARNINGS_KEPT_MAX = 256
 _RAFTADMIN_HINT = "; instead of the Go raftadmin, use the raftadmin that is installed with dnslb"
@@ -46,11 +46,11 @@ class RaftListener:
     ) -> None:
         self._config = config
         self.tls = RaftTls(config, instance_id)
-        self.access_policy = AccessPolicy(str(control_socket), insecure=config.insecure)
+        self.access_policy = AccessPolicy(str(control_socket), allows_plaintext=config.insecure)
         self._counters = counters
         self._listeners: list[trio.SocketListener] = []
         self._servers: tuple[SharedPort, HttpServer] | None = None
-        self._logged_at: dict[tuple[object, str], float] = {}
+        self._last_warning_mono: dict[tuple[object, str], float] = {}
 
     @property
     def port(self) -> int:
@@ -69,22 +69,22 @@ class RaftListener:
                 if config.bind.host
                 else f"port {config.bind.port} on any address of this machine",
             )
-        self._listeners = await open_tcp(config.bind.port, config.bind.host)
+        self._listeners = await open_tcp_listeners(config.bind.port, config.bind.host)
 
     async def serve(
         self,
         handlers: ControlHandlers,
-        accept: AcceptPeer,
+        accept_peer: AcceptPeer,
         *,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
         """Serve the Raft port until it is shut down and its clients have disconnected.
 
-        An exception from ``accept`` also ends it.
+        An exception from ``accept_peer`` also ends it.
         """
 
         async def on_peer(stream: trio.abc.Stream, *, received: bytes, peer: PeerIdentity) -> None:
-            await accept(stream, received)
+            await accept_peer(stream, received)
 
         on_error = partial(log_request_error, self._counters)
         http_server = make_remote_server(
@@ -93,7 +93,7 @@ class RaftListener:
         shared_port = SharedPort(
             serve_http=http_server.serve_stream,
             serve_other=on_peer,
-            tls=self.tls.server.context if self.tls.server else None,
+            get_tls_context=self.tls.server_ctx.context if self.tls.server_ctx else None,
             on_refused=self._on_refused,
         )
         self._servers = shared_port, http_server
@@ -112,23 +112,23 @@ class RaftListener:
             for listener in self._listeners:
                 await listener.aclose()
 
-    def _on_refused(self, kind: RejectionReason, peer: PeerIdentity, sentence: str) -> None:
-        self._counters.refused_clients[(LISTENER, kind.value)] += 1
-        if kind is RejectionReason.HTTP2:
+    def _on_refused(self, reason: RejectionReason, peer: PeerIdentity, message: str) -> None:
+        self._counters.refused_clients[(LISTENER_NAME, reason.value)] += 1
+        if reason is RejectionReason.HTTP2:
             # The Go raftadmin reconnects forever and prints no error, so this log line is the
             # operator's only hint.
-            sentence += _RAFTADMIN_HINT
+            message += _RAFTADMIN_HINT
         # Limit repeated warnings, since anyone who can connect could otherwise flood the log.
-        needs_fix = kind in (RejectionReason.HANDSHAKE_FAILED, RejectionReason.HTTP2)
-        should_warn = needs_fix and self._is_new((peer.limit_key, sentence))
+        needs_fix = reason in (RejectionReason.HANDSHAKE_FAILED, RejectionReason.HTTP2)
+        should_warn = needs_fix and self._claim_warning_slot((peer.limit_key, message))
         level = logging.WARNING if should_warn else logging.DEBUG
-        log.log(level, "a connection to the Raft port from %s failed: %s", peer, sentence)
+        log.log(level, "a connection to the Raft port from %s failed: %s", peer, message)
 
-    def _is_new(self, key: tuple[object, str]) -> bool:
+    def _claim_warning_slot(self, key: tuple[object, str]) -> bool:
         now = mono_s()
-        if now - self._logged_at.get(key, -WARNING_INTERVAL_S) < WARNING_INTERVAL_S:
+        if now - self._last_warning_mono.get(key, -WARNING_INTERVAL_S) < WARNING_INTERVAL_S:
             return False
-        if len(self._logged_at) >= WARNINGS_KEPT_MAX:
-            del self._logged_at[next(iter(self._logged_at))]
-        self._logged_at[key] = now
+        if len(self._last_warning_mono) >= WARNINGS_KEPT_MAX:
+            del self._last_warning_mono[next(iter(self._last_warning_mono))]
+        self._last_warning_mono[key] = now
         return True

@@ -53,8 +53,8 @@ class RaftTls:
         self._instance_id = instance_id
         self._own_certificate: OwnCertificate | None = None
         # The contexts for accepted and for dialed connections; None until certificates are loaded.
-        self.server: ReloadingContext | None = None
-        self._client: ReloadingContext | None = None
+        self.server_ctx: ReloadingContext | None = None
+        self._client_ctx: ReloadingContext | None = None
 
     def load_certificates(self) -> None:
         """Read the certificates, if TLS is configured. Raises `TlsError`."""
@@ -64,8 +64,8 @@ class RaftTls:
             # Log unusable certificate files only at debug level, because `check_certificate` raises
             # an alert for them.
             log_debug = partial(log.debug, "%s")
-            self.server = ReloadingContext(files, self._server_context, on_problem=log_debug)
-            self._client = ReloadingContext(files, self._client_context, on_problem=log_debug)
+            self.server_ctx = ReloadingContext(files, self._server_context, on_problem=log_debug)
+            self._client_ctx = ReloadingContext(files, self._client_context, on_problem=log_debug)
 
     def _server_context(self, files: TlsFiles) -> ssl.SSLContext:
         self._own_certificate = self._validate_own_certificate(files)
@@ -81,17 +81,17 @@ class RaftTls:
         Raises `TlsError` if they would.
         """
         host = self._config.address.host
-        step = (
+        advice = (
             f"issue a valid certificate with: dnslb pki issue {self._instance_id} --role member "
             f"--host {host}"
         )
         try:
             cert = read_own_certificate(files, host)
         except OwnCertificateRejected as error:
-            raise TlsError(f"{error}; {step}", file=error.file) from error
-        reason = cert.names.why_not_member(self._instance_id)
+            raise TlsError(f"{error}; {advice}", file=error.file) from error
+        reason = cert.names.member_problem(self._instance_id)
         if reason is not None:
-            raise TlsError(f"{files.cert}: {reason}; {step}", file=files.cert)
+            raise TlsError(f"{files.cert}: {reason}; {advice}", file=files.cert)
         return cert
 
     async def watch(self, alerts: Alerts) -> None:
@@ -100,20 +100,20 @@ class RaftTls:
         """
         while True:
             self.check_certificate(alerts, wall_s())
-            is_reloading = self.server is not None and self.server.is_reloading
+            is_reloading = self.server_ctx is not None and self.server_ctx.is_reloading
             await trio.sleep(RECHECK_INTERVAL_S if is_reloading else CHECK_S)
 
     def check_certificate(self, alerts: Alerts, now_wall: float) -> None:
         """Check this member's certificate files once, and raise or clear their alerts."""
-        if self.server is None or self._own_certificate is None:
+        if self.server_ctx is None or self._own_certificate is None:
             return
         # Requesting the TLS context rereads the certificate files if they have changed.
-        self.server.context()
-        problem, cert, subject = self.server.problem, self._own_certificate, self._instance_id
+        self.server_ctx.context()
+        problem, cert, subject = self.server_ctx.problem, self._own_certificate, self._instance_id
         if problem is None:
             alerts.clear(NOT_LOADED_KIND, subject)
         else:
-            sentence = (
+            message = (
                 f"{problem}; dnslb keeps using the old certificate for now, but a restart will "
                 "fail until the files are fixed"
             )
@@ -121,28 +121,28 @@ class RaftTls:
                 "warning",
                 NOT_LOADED_KIND,
                 subject,
-                sentence,
+                message,
                 "replace the certificate files with valid ones",
             )
         if (alert := _validity_alert(cert, now_wall)) is None:
             alerts.clear(EXPIRY_KIND, subject)
         else:
-            step = (
+            next_step = (
                 f"create a new certificate and key with dnslb cluster renew {subject}, then "
                 "install them"
             )
-            severity, sentence = alert
-            alerts.put(severity, EXPIRY_KIND, subject, sentence, step)
+            severity, message = alert
+            alerts.put(severity, EXPIRY_KIND, subject, message, next_step)
 
     def with_tls(self, dial: Dial) -> Dial:
         """Wrap ``dial`` so that it also performs a TLS handshake when TLS is configured."""
 
         async def dial_tls(address: str) -> trio.abc.Stream:
             stream = await dial(address)
-            if self._client is None:
+            if self._client_ctx is None:
                 return stream
             host, _ = split_address(address)
-            tls_stream = trio.SSLStream(stream, self._client.context(), server_hostname=host)
+            tls_stream = trio.SSLStream(stream, self._client_ctx.context(), server_hostname=host)
             try:
                 await tls_stream.do_handshake()
             except BaseException:
@@ -157,12 +157,12 @@ class RaftTls:
 
         Return None if it does, or if TLS is not configured. Call this after the handshake.
         """
-        if self.server is None:
+        if self.server_ctx is None:
             return None
         if not isinstance(stream, trio.SSLStream):
             return "the connection does not use TLS"
-        names = CertificateNames.from_peercert(stream.getpeercert())
-        return names.why_not_member(instance_id)
+        cert_names = CertificateNames.from_peercert(stream.getpeercert())
+        return cert_names.member_problem(instance_id)
 
 
 def _validity_alert(cert: OwnCertificate, now_wall: float) -> tuple[Severity, str] | None:

@@ -23,14 +23,14 @@ from dnslb.api.alert_titles import alert_label
 from dnslb.api.codec import encode, to_time
 from dnslb.api.text import plural
 from dnslb.config.tables.http_options import read_headers
-from dnslb.config.tables.notify import NotifyConfig, is_url, with_login
+from dnslb.config.tables.notify import NotifyConfig, is_url, with_authorization_header
 from dnslb.control.alert_facts import alert_message, linked_alert_message
 from dnslb.daemon.alerting.labels import label_of
 from dnslb.daemon.notify.incidents import Notification
 from dnslb.daemon.observe.logs import mask_secret
 from dnslb.decide.status.explanations import format_time
 from dnslb.errors import ConfigError, InvalidValue
-from dnslb.model.sanitize_text import printable
+from dnslb.model.sanitize_text import to_printable
 from dnslb.net.http.client import ClientResponse, HttpClient, HttpFailure, ResponseTimeout
 from dnslb.net.http.proxy import PROXY_VARIABLES, proxy_for
 from dnslb.net.system.subprocesses import run_command, safe_environment
@@ -43,7 +43,7 @@ RETRY_AFTER_S_MAX = 300.0
 PROBLEMS_MAX = 20
 """The maximum number of alerts listed in one notification; the rest are only counted."""
 _RESPONSE_SHOWN_MAX = 200
-_MANUAL_PAGE = re.compile(r"(?<![\w/.-])docs/([a-z0-9/-]+\.md\b)")
+_MANUAL_PAGE_RE = re.compile(r"(?<![\w/.-])docs/([a-z0-9/-]+\.md\b)")
 """Matches a reference to the manual in an alert; the group is the page's path below docs/."""
 
 
@@ -64,7 +64,7 @@ class WebhookClient:
 
     def __init__(self, url: str) -> None:
         self._url = url
-        self._context = client_context(TlsFiles())
+        self._tls_context = client_context(TlsFiles())
 
     async def send(
         self, method: str, now_wall: float, *, headers: Mapping[str, str] = {}, content: bytes = b""
@@ -79,7 +79,7 @@ class WebhookClient:
         except ConfigError as error:
             return DeliveryFailure(f"cannot be reached ({error})")
         except HttpFailure as failure:
-            return DeliveryFailure(self._sentence(failure))
+            return DeliveryFailure(self._describe_failure(failure))
         if 200 <= response.status <= 299:
             return None
         retry_after_s = _retry_after_s(response.headers.get("retry-after", ""), now_wall)
@@ -89,7 +89,7 @@ class WebhookClient:
         self, method: str, headers: Mapping[str, str], content: bytes
     ) -> ClientResponse:
         """Send the request, and return the response with at most the beginning of its body."""
-        client = HttpClient(self._context, proxy=proxy_for(self._url))
+        client = HttpClient(self._tls_context, proxy=proxy_for(self._url))
         try:
             request = client.build_request(method, self._url, headers=headers, content=content)
             return await client.send(request, s_max=RESPONSE_S_MAX, bytes_max=_RESPONSE_SHOWN_MAX)
@@ -100,12 +100,12 @@ class WebhookClient:
         finally:
             await client.aclose()
 
-    def _sentence(self, failure: HttpFailure) -> str:
+    def _describe_failure(self, failure: HttpFailure) -> str:
         if failure.was_sent:
             return f"sent no valid response ({failure})"
         proxy = proxy_for(self._url)
-        via_proxy = f" through proxy {proxy.rpartition('@')[2]}" if proxy else ""
-        return f"cannot be reached{via_proxy} ({failure})"
+        proxy_note = f" through proxy {proxy.rpartition('@')[2]}" if proxy else ""
+        return f"cannot be reached{proxy_note} ({failure})"
 
 
 def _describe_response(response: ClientResponse) -> str:
@@ -113,7 +113,7 @@ def _describe_response(response: ClientResponse) -> str:
 
     An HTML or XML body is omitted, because its start is only markup.
     """
-    body = printable(response.body[:_RESPONSE_SHOWN_MAX].decode(errors="replace")).strip()
+    body = to_printable(response.body[:_RESPONSE_SHOWN_MAX].decode(errors="replace")).strip()
     if body and not body.startswith("<"):
         return f'HTTP {response.status} (body "{body}")'
     return f"HTTP {response.status} {httpx.codes.get_reason_phrase(response.status)}".rstrip()
@@ -129,7 +129,7 @@ def _retry_after_s(text: str, now_wall: float) -> float:
         return 0.0
 
 
-class Delivery:
+class Sender:
     """Sends notifications to the configured command or webhook.
 
     Loading its dependencies takes 0.2 s.
@@ -142,25 +142,25 @@ class Delivery:
             None if config.webhook is None else WebhookClient(config.webhook.reveal())
         )
 
-    async def deliver(self, message: Notification, wall: float) -> DeliveryFailure | None:
+    async def deliver(self, message: Notification, wall_s: float) -> DeliveryFailure | None:
         """Send a notification; return None on success, or a failure whose ``why`` names the
         receiver.
         """
-        content = build_payload(message, self._instance_id, wall, self._config)
-        body = encode(content)
+        payload = build_payload(message, self._instance_id, wall_s, self._config)
+        body = encode(payload)
         if self._webhook_client is None:
-            failure = await _run(self._config.command, content, body)
+            failure = await _run_notify_command(self._config.command, payload, body)
         else:
             headers = httpx.Headers({"Content-Type": "application/json"})
             headers.update({name: value.value for name, value in self._config.headers})
             if self._config.key is not None:
-                headers.update(signature_headers(self._config.key, message.id, int(wall), body))
-            failure = await self._webhook_client.send("POST", wall, headers=headers, content=body)
+                headers.update(signature_headers(self._config.key, message.id, int(wall_s), body))
+            failure = await self._webhook_client.send("POST", wall_s, headers=headers, content=body)
         if failure is None:
             return None
         if self._webhook_client is not None:
             await trio.to_thread.run_sync(self._reread_secrets)
-        return failure._replace(reason=f"{self._config.receiver} {failure.reason}")
+        return failure._replace(reason=f"{self._config.receiver_description} {failure.reason}")
 
     def _reread_secrets(self) -> None:
         """Reread the webhook's secret files for the next attempt. This call blocks."""
@@ -177,7 +177,7 @@ class Delivery:
                 password=old_config.password and old_config.password.reread(),
                 token=old_config.token and old_config.token.reread(),
             )
-            config = with_login(config, os.environ)
+            config = with_authorization_header(config, os.environ)
             _ = config.key
             is_valid_url = is_url(url)
         except (InvalidValue, ValueError):
@@ -197,12 +197,12 @@ def build_payload(
 ) -> dict[str, object]:
     """Build the JSON payload of a notification. Its keys are a stable public interface."""
     config, incident = config or NotifyConfig(), message.incident
-    lines, manual = [*_describe(message), *message.notes], ""
+    lines, manual_link = [*_message_lines(message), *message.notes], ""
     if url := config.manual_url:
         lines = [_with_links(line, url) for line in lines]
         if incident.kind:
-            manual = f"{url}/reference/alerts.md#{incident.kind}"
-            lines += [f"manual: {manual}"] if message.state == "firing" else []
+            manual_link = f"{url}/reference/alerts.md#{incident.kind}"
+            lines += [f"manual: {manual_link}"] if message.state == "firing" else []
     alerts = [
         a._replace(sentence=_with_links(a.sentence, url), next=_with_links(a.next, url))
         for a in message.alerts[:PROBLEMS_MAX]
@@ -224,17 +224,17 @@ def build_payload(
         "problems": [alert_message(alert) for alert in alerts],
         "more_problems": len(message.alerts) - len(alerts),
         "installation": installation,
-        "manual": manual,
+        "manual": manual_link,
         "reminder": message.is_reminder,
     }
 
 
 def _with_links(text: str, base_url: str | None) -> str:
     """Turn the references to the manual into links below ``base_url``, if that is set."""
-    return _MANUAL_PAGE.sub(lambda page: f"{base_url}/{page[1]}", text) if base_url else text
+    return _MANUAL_PAGE_RE.sub(lambda page: f"{base_url}/{page[1]}", text) if base_url else text
 
 
-def _describe(message: Notification) -> list[str]:
+def _message_lines(message: Notification) -> list[str]:
     """Return the lines of a message's text."""
     incident = message.incident
     if message.state == "event":
@@ -251,39 +251,39 @@ def _describe(message: Notification) -> list[str]:
         label = labels[alert["kind"], alert["subject"]]
         if "count" in alert.get("group", {}):
             label = alert_label(alert["kind"], alert["severity"], shown_subject(alert))
-        impact = [f"  installation-wide impact: {message.impact}"] if message.impact else []
+        impact_lines = [f"  installation-wide impact: {message.impact}"] if message.impact else []
         lines += [
             f"{alert['severity']}: {label}",
-            *(() if lines else impact),
+            *(() if lines else impact_lines),
             f"  {alert['sentence']}",
             f"  next: {alert['next']}",
         ]
-    if (overflow := len(alerts) - PROBLEMS_MAX) > 0:
-        lines.append(f"and {plural(overflow, 'more alert')}; see dnslbctl status")
+    if (omitted_count := len(alerts) - PROBLEMS_MAX) > 0:
+        lines.append(f"and {plural(omitted_count, 'more alert')}; see dnslbctl status")
     return lines
 
 
-async def _run(
-    command: Sequence[str], content: Mapping[str, object], body: bytes
+async def _run_notify_command(
+    command: Sequence[str], payload: Mapping[str, object], body: bytes
 ) -> DeliveryFailure | None:
     environment = safe_environment(os.environ)
     environment |= {name: os.environ[name] for name in PROXY_VARIABLES if name in os.environ}
     for key in ("id", "message_id", "state", "severity", "summary"):
-        environment[f"DNSLB_{key.upper()}"] = str(content[key]).replace("\0", "")
+        environment[f"DNSLB_{key.upper()}"] = str(payload[key]).replace("\0", "")
     try:
-        code, output_tail = await run_command(
+        exit_code, output_tail = await run_command(
             command, COMMAND_S_MAX, environment=environment, stdin=body
         )
     except (OSError, ValueError) as error:
         reason = (isinstance(error, OSError) and error.strerror) or str(error)
         return DeliveryFailure(f"cannot be started ({reason[:1].lower()}{reason[1:]})")
-    if code == 0:
+    if exit_code == 0:
         return None
-    outcome = f"exited with {code}"
-    if code is None:
+    outcome = f"exited with {exit_code}"
+    if exit_code is None:
         outcome = f"was killed after {COMMAND_S_MAX:g} s"
-    elif code < 0:
-        outcome = f"was killed by signal {-code}"
+    elif exit_code < 0:
+        outcome = f"was killed by signal {-exit_code}"
     return DeliveryFailure(f'{outcome} (output "{output_tail}")' if output_tail else outcome)
 
 

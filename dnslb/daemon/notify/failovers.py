@@ -33,7 +33,7 @@ class FailoverLog:
         self._names: set[str] = set()
         self._lines: list[str] = []
         self._batch_start: Now | None = None
-        self._message: Notification | None = None
+        self._pending_message: Notification | None = None
         self._not_before_mono = -math.inf
 
     def observe(self, status: Status, *, is_leader: bool) -> None:
@@ -54,24 +54,24 @@ class FailoverLog:
                 is_own_change = is_leader and (change.applied_wall or 0.0) >= self._since_wall
                 category = self._classify(change, down_by_lb.get(change.key.name, set()))
                 if category and is_own_change:
-                    self._add(category, change, status.at)
+                    self._add_to_batch(category, change, status.at)
         self._seen_keys = {(entry.id, entry.applied_wall) for entry in writes}
 
     def _classify(self, change: ChangeView, down_addresses: set[str]) -> str:
         """Return "failover" or "recovery", or "" for another change, such as a new endpoint."""
-        failed = self._failed.get(change.key.name, set())
-        recoveries = (failed - down_addresses).intersection(change.after).difference(change.before)
-        failed -= recoveries
-        if failed.intersection(change.before).difference(change.after):
+        bad_ips = self._failed.get(change.key.name, set())
+        recoveries = (bad_ips - down_addresses).intersection(change.after).difference(change.before)
+        bad_ips -= recoveries
+        if bad_ips.intersection(change.before).difference(change.after):
             return "failover"
         return "recovery" if recoveries else ""
 
-    def _add(self, category: str, change: ChangeView, now: Now) -> None:
+    def _add_to_batch(self, category: str, change: ChangeView, now: Now) -> None:
         self._batch_start = self._batch_start or now
         self._counts[category] += 1
         self._names.add(change.key.name)
         if len(self._lines) < _LINES_MAX:
-            steps = [
+            clauses = [
                 f"{action} {join_limited(addresses, 3)}"
                 for action, addresses in (
                     ("withdrew", [value for value in change.before if value not in change.after]),
@@ -79,13 +79,13 @@ class FailoverLog:
                 )
                 if addresses
             ]
-            self._lines.append(f"{category} of {change.key}: {' and '.join(steps)}")
+            self._lines.append(f"{category} of {change.key}: {' and '.join(clauses)}")
 
     def due_message(self, now: Now) -> Notification | None:
         """Return the message that is due, which stays the same until `finish_message` is called."""
         start = self._batch_start
-        if self._message is not None or start is None:
-            return self._message
+        if self._pending_message is not None or start is None:
+            return self._pending_message
         if now.mono < max(start.mono + BATCH_WINDOW_S, self._not_before_mono):
             return None
         subject = outage_subject("", "info", sorted(self._names))
@@ -94,13 +94,13 @@ class FailoverLog:
         if notes:
             total = self._counts.total()
             summary, notes = f"{title}: {plural(total, 'DNS change')}", self._lines
-            if overflow := and_more(total - len(notes), "", "; see dnslbctl changes", grouped=True):
-                notes.append(overflow)
+            if footer := and_more(total - len(notes), "", "; see dnslbctl changes", grouped=True):
+                notes.append(footer)
         event = Incident(digest(start.wall, summary), "info", start.wall, summary, (), title)
-        self._message = Notification(event, "event", notes=tuple(notes))
+        self._pending_message = Notification(event, "event", notes=tuple(notes))
         self._counts, self._names, self._lines, self._batch_start = Counter(), set(), [], None
-        return self._message
+        return self._pending_message
 
     def finish_message(self, now: Now) -> None:
         """Forget the message that was due, because it was delivered or is given up."""
-        self._message, self._not_before_mono = None, now.mono + INTERVAL_S_MIN
+        self._pending_message, self._not_before_mono = None, now.mono + INTERVAL_S_MIN

@@ -40,7 +40,7 @@ It starts at 10 s because Healthchecks.io accepts only five requests a minute.
 # Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.daemon.heartbeat")
 
-Call = Callable[[float], Awaitable["DeliveryFailure | None"]]
+SendHeartbeat = Callable[[float], Awaitable["DeliveryFailure | None"]]
 """Sends one heartbeat request, given the wall-clock time."""
 
 
@@ -60,12 +60,12 @@ class Heartbeat:
         may_write: Callable[[], bool],
         wake: Callable[[], None],
         alerts: Alerts,
-        make_call: Callable[[Secret], Awaitable[Call]] | None = None,
+        make_call: Callable[[Secret], Awaitable[SendHeartbeat]] | None = None,
     ) -> None:
         self._clock = clock
         self._status = status
         self._may_write = may_write
-        self._wake = wake
+        self._request_status = wake
         self._alerts = alerts
         self._make_call = make_call or _make_call
         self.reconfigure(config)
@@ -75,17 +75,17 @@ class Heartbeat:
         corrected.
         """
         self._url = None if config is None else config.heartbeat
-        self._receiver = "" if config is None else config.heartbeat_receiver
-        self._call: Call | None = None
-        self._failures = 0
+        self._receiver_label = "" if config is None else config.heartbeat_description
+        self._send_heartbeat: SendHeartbeat | None = None
+        self._failure_count = 0
         self._due_mono = float("-inf")
 
     async def run(self) -> None:
         """Send heartbeats until cancelled."""
         while True:
-            tick = next_tick(POLL_INTERVAL_S)
-            is_sooner = self._clock.now().mono < self._due_mono < tick
-            await trio.sleep_until(self._due_mono if is_sooner else tick)
+            next_tick_mono = next_tick(POLL_INTERVAL_S)
+            is_due_before_tick = self._clock.now().mono < self._due_mono < next_tick_mono
+            await trio.sleep_until(self._due_mono if is_due_before_tick else next_tick_mono)
             try:
                 await self._send_if_due()
             except Exception as error:
@@ -107,42 +107,42 @@ class Heartbeat:
         if self._clock.now().mono < self._due_mono:
             return
         revision = self._status.revision
-        self._wake()
+        self._request_status()
         await self._status.wait_changed(revision)
-        if self._call is None:
-            self._call = await self._make_call(url)
+        if self._send_heartbeat is None:
+            self._send_heartbeat = await self._make_call(url)
         if not self._may_write() or self._url != url:
             return
         start_time = self._clock.now()
         self._due_mono = start_time.mono + INTERVAL_S
-        failure = await self._call(start_time.wall)
+        failure = await self._send_heartbeat(start_time.wall)
         if self._url != url:
             return
         if failure is None:
-            self._failures = 0
+            self._failure_count = 0
             self._alerts.clear(FAILURE_KIND)
             return
-        self._failures += 1
+        self._failure_count += 1
         if (file := secret_file_of(url)) is not None and await trio.to_thread.run_sync(file.renew):
-            self._call = None
-        delay_s = max(_BACKOFF.delay_s(self._failures, random.random()), failure.retry_after_s)
+            self._send_heartbeat = None
+        delay_s = max(_BACKOFF.delay_s(self._failure_count, random.random()), failure.retry_after_s)
         self._due_mono = self._clock.now().mono + delay_s
-        sentence = f"{self._receiver} {failure.reason}"
+        reason = f"{self._receiver_label} {failure.reason}"
         self._alert(
-            sentence,
+            reason,
             "check the [notify] settings and the receiver, then run dnslb notify test --config "
             "FILE",
         )
 
     def _alert(self, error: str, next_step: str) -> None:
-        sentence = f"the heartbeat failed, so your monitoring may report dnslb as down: {error}"
-        self._alerts.put("warning", FAILURE_KIND, FAILURE_KIND, sentence, next_step)
+        message = f"the heartbeat failed, so your monitoring may report dnslb as down: {error}"
+        self._alerts.put("warning", FAILURE_KIND, FAILURE_KIND, message, next_step)
 
 
-async def _make_call(url: Secret) -> Call:
+async def _make_call(url: Secret) -> SendHeartbeat:
     """Create the heartbeat sender in a thread, because its imports would block the event loop."""
 
-    def build_call() -> Call:
+    def build_call() -> SendHeartbeat:
         from dnslb.daemon.notify.delivery import WebhookClient  # noqa: PLC0415
 
         return partial(WebhookClient(url.reveal()).send, "GET")

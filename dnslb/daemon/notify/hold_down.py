@@ -10,12 +10,12 @@ from dnslb.model.views.status import Severity
 
 SAMPLE_S = 1.0
 """The interval at which the alerts are sampled."""
-CRITICAL_S = 10.0
+CRITICAL_DELAY_S = 10.0
 """The hold-down of a critical alert: its total time within a minute."""
 WARNING_S = 60.0
 """The hold-down of a warning: its total time within two minutes. Those of a restart end sooner."""
-_HOLD_DOWN_S = {"critical": CRITICAL_S, "warning": WARNING_S}
-_WINDOW_S = {"critical": 60.0, "warning": 120.0}
+_HOLD_DOWN_S_BY_SEVERITY = {"critical": CRITICAL_DELAY_S, "warning": WARNING_S}
+_WINDOW_S_BY_SEVERITY = {"critical": 60.0, "warning": 120.0}
 _GAP_S_MAX = 5.0
 """The most that one sample counts for, if a stall or a leader change has delayed it."""
 
@@ -26,25 +26,25 @@ class HoldDown:
     def __init__(self) -> None:
         # For each problem, when it was seen firing and for how many seconds that counts.
         self._samples: dict[tuple[Key, Severity], deque[tuple[float, float]]] = {}
-        self._sampled_mono = 0.0
+        self._last_sample_mono = 0.0
 
-    def sample(self, severities: Mapping[Key, Severity], mono: float) -> None:
+    def record_sample(self, severities: Mapping[Key, Severity], mono: float) -> None:
         """Record which problems are firing now. Call this every `SAMPLE_S`."""
-        prev_mono, self._sampled_mono = self._sampled_mono, mono
-        for entry in severities.items():
-            samples = self._samples.setdefault(entry, deque())
+        prev_mono, self._last_sample_mono = self._last_sample_mono, mono
+        for sample_key in severities.items():
+            samples = self._samples.setdefault(sample_key, deque())
             is_continuous = bool(samples) and samples[-1][0] == prev_mono
             samples.append((mono, min(mono - prev_mono, _GAP_S_MAX) if is_continuous else SAMPLE_S))
-        for entry, samples in list(self._samples.items()):
-            while samples and mono - samples[0][0] > _WINDOW_S[entry[1]]:
+        for sample_key, samples in list(self._samples.items()):
+            while samples and mono - samples[0][0] > _WINDOW_S_BY_SEVERITY[sample_key[1]]:
                 samples.popleft()
             if not samples:
-                del self._samples[entry]
+                del self._samples[sample_key]
 
     def remaining_s(self, key: Key, severity: Severity) -> int:
         """Return how much longer a problem that was just sampled must fire; 0 if it is due."""
         fired_s = sum(seconds for _, seconds in self._samples[key, severity])
-        return max(round(_HOLD_DOWN_S[severity] - fired_s), 0)
+        return max(round(_HOLD_DOWN_S_BY_SEVERITY[severity] - fired_s), 0)
 
     def reset(self, key: Key, severity: Severity) -> None:
         self._samples.pop((key, severity), None)

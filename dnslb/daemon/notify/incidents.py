@@ -15,8 +15,8 @@ from dnslb.api.alert_kinds import Kind
 from dnslb.api.alert_titles import alert_label, display_subject, has_change_id, outage_subject
 from dnslb.api.text import plural
 from dnslb.daemon.alerting.labels import label_of
-from dnslb.daemon.notify.hold_down import CRITICAL_S, HoldDown
-from dnslb.daemon.notify.problems import UNLISTED_NAMES, Key, Problem, digest
+from dnslb.daemon.notify.hold_down import CRITICAL_DELAY_S, HoldDown
+from dnslb.daemon.notify.problems import UNLISTED_KEY, Key, Problem, digest
 from dnslb.decide.status.explanations import format_time
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident
@@ -31,11 +31,11 @@ from dnslb.model.views.status import (
 
 RESOLVE_S = 60.0
 """How long an alert must stay absent before it counts as resolved."""
-GRACE_S = 120.0
+STARTUP_GRACE_S = 120.0
 """The time allowed after startup or a leader change for all alerts to be detected again."""
 _CAUSE_KEYS_MAX = 16
 _ENDED_NOTE = "This incident ended before it could be delivered; its resolution follows."
-_SEVERITIES = ("warning", "critical")
+_ESCALATION = ("warning", "critical")
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +64,7 @@ class Notification:
         return f", with {plural(other_count, 'other alert')}" if other_count else ""
 
 
-class _Origins(NamedTuple):
+class _OutageOrigins(NamedTuple):
     """The failures that existed when an effect of an outage began."""
 
     active_origins: frozenset[str]
@@ -75,7 +75,7 @@ class _Origins(NamedTuple):
 class IncidentLog:
     """Tracks the open incidents, and which of their notifications are still to be delivered.
 
-    ``shared_id`` returns the id that all instances give to an incident of a kind, or "" if this
+    ``get_shared_id`` returns the id that all instances give to an incident of a kind, or "" if this
     instance should choose one.
     """
 
@@ -84,20 +84,21 @@ class IncidentLog:
         stored_incidents: Iterable[Incident],
         now: Now,
         hold_down: HoldDown | None = None,
-        shared_id: Callable[[str], str] = lambda kind: "",
+        get_shared_id: Callable[[str], str] = lambda kind: "",
     ) -> None:
         # What the store has, as far as is known. The caller stores `incidents` when they differ.
-        self.stored = tuple(stored_incidents)
-        self._incidents = {incident.id: with_labels(incident) for incident in self.stored}
+        self.snapshot = tuple(stored_incidents)
+        self._incidents = {incident.id: with_labels(incident) for incident in self.snapshot}
         self._hold_down = hold_down or HoldDown()
-        self._shared_id = shared_id
+        self._get_shared_id = get_shared_id
         self._problems: Mapping[Key, Problem] = {}
-        # When each alert of an incident last fired. It is in the future until `GRACE_S` has passed.
-        self._seen_mono = dict.fromkeys(self._members(), now.mono + GRACE_S - RESOLVE_S)
+        # When each alert of an incident last fired. It is in the future until `STARTUP_GRACE_S` has
+        # passed.
+        self._seen_mono = dict.fromkeys(self._memberships(), now.mono + STARTUP_GRACE_S - RESOLVE_S)
         # The alerts that have ended since they last fired as a root cause, at their full severity.
         self._interrupted_keys: set[Key] = set()
         # What had failed when each effect of an outage began. Later failures are other causes.
-        self._origins: dict[Key, _Origins] = {}
+        self._origins: dict[Key, _OutageOrigins] = {}
         self._updated_mono = now.mono
         # For each incident with an undelivered notification, its problems and when each was last
         # seen. A delayed notification must also name those that have ended meanwhile.
@@ -119,11 +120,11 @@ class IncidentLog:
         A problem that matches ``is_ignored`` keeps its incident open, but never opens or joins one.
         """
         self._problems, self._updated_mono = problems, now.mono
-        self._note_origins()
+        self._record_origins()
         self._update_firing(now)
-        self._expire(now)
-        candidates = self._join_causes([key for key in problems if not is_ignored(key)], now)
-        self._hold_down.sample({key: problems[key].severity for key in candidates}, now.mono)
+        self._expire_ended_alerts(now)
+        candidates = self._attach_to_causes([key for key in problems if not is_ignored(key)], now)
+        self._hold_down.record_sample({key: problems[key].severity for key in candidates}, now.mono)
         for key in sorted(candidates, key=lambda key: SEVERITIES.index(problems[key].severity)):
             if key in candidates and not self._hold_down.remaining_s(key, problems[key].severity):
                 group = [peer for peer in candidates if self._same_incident(key, peer, candidates)]
@@ -139,14 +140,14 @@ class IncidentLog:
 
     def adopt(self, incident: Incident, now: Now) -> None:
         """Take over an incident that was notified from another log, in order to resolve it."""
-        members = self._members()
-        problems = tuple(problem for problem in incident.problems if problem[:2] not in members)
+        memberships = self._memberships()
+        problems = tuple(problem for problem in incident.problems if problem[:2] not in memberships)
         if problems:
             self._incidents[incident.id] = replace(incident, problems=problems, unsent=0)
             self._seen_mono |= {problem[:2]: now.mono for problem in problems}
 
-    def forget(self, id_: str) -> None:
-        self._incidents.pop(id_, None)
+    def forget(self, incident_id: str) -> None:
+        self._incidents.pop(incident_id, None)
 
     # -------------------------------------------------------------------------------- notifications
 
@@ -171,71 +172,71 @@ class IncidentLog:
         firing_alerts = self._alerts_of(p[:2] for p in incident.problems)
         by_key = {(alert.kind, alert.subject): alert for alert in firing_alerts}
         by_end_time: dict[float, list[Problem]] = {}
-        for key, (problem, wall) in self._unsent_problems.get(incident.id, {}).items():
+        for key, (problem, seen_wall) in self._unsent_problems.get(incident.id, {}).items():
             if not (incident.problems and self._fires(key, problem.severity)):
-                by_end_time.setdefault(wall, []).append(problem)
-        for wall in sorted(by_end_time, reverse=True):
-            for alert in _display_alerts(by_end_time[wall]):
+                by_end_time.setdefault(seen_wall, []).append(problem)
+        for seen_wall in sorted(by_end_time, reverse=True):
+            for alert in _display_alerts(by_end_time[seen_wall]):
                 newer_alert = by_key.get((alert.kind, alert.subject))
-                if newer_alert is None or (newer_alert.severity, alert.severity) == _SEVERITIES:
-                    sentence = f"{alert.sentence} (as of {format_time(wall)})"
-                    by_key[alert.kind, alert.subject] = alert._replace(sentence=sentence)
+                if newer_alert is None or (newer_alert.severity, alert.severity) == _ESCALATION:
+                    message = f"{alert.sentence} (as of {format_time(seen_wall)})"
+                    by_key[alert.kind, alert.subject] = alert._replace(sentence=message)
         alerts = list(by_key.values())
         # An earlier leader may have been the only one to see the alert in the title.
         if not alerts or not (incident.sent_wall or any(r.kind == incident.kind for r in alerts)):
             alerts.append(_stored_alert(incident))
-        return tuple(sorted(alerts, key=lambda row: SEVERITIES.index(row.severity)))
+        return tuple(sorted(alerts, key=lambda alert: SEVERITIES.index(alert.severity)))
 
     def record_delivery(self, message: Notification, now: Now) -> None:
         """Record a delivery. The incident may have changed while it was in progress."""
         if (incident := self._incidents.get(message.incident.id)) is None:
             return
         if message.state == "firing":
-            unsent = max(incident.unsent - message.incident.unsent, 0)
-            self._incidents[incident.id] = replace(incident, unsent=unsent, sent_wall=now.wall)
+            num_unsent = max(incident.unsent - message.incident.unsent, 0)
+            self._incidents[incident.id] = replace(incident, unsent=num_unsent, sent_wall=now.wall)
         elif not incident.problems:
             self.forget(incident.id)
 
     # ------------------------------------------------------------------------------- open incidents
 
-    def _members(self) -> dict[Key, tuple[str, Severity]]:
+    def _memberships(self) -> dict[Key, tuple[str, Severity]]:
         """Return the incident id and the severity of each alert that belongs to an incident."""
-        return {p[:2]: (item.id, p[2]) for item in self._incidents.values() for p in item.problems}
+        return {p[:2]: (i.id, p[2]) for i in self._incidents.values() for p in i.problems}
 
     def _fires(self, key: Key, severity: Severity) -> bool:
         """Return whether a problem is firing with at least this severity."""
         return key in self._problems and self._problems[key].severity in (severity, "critical")
 
-    def _note_origins(self) -> None:
+    def _record_origins(self) -> None:
         """Record what had failed when each problem began, and keep it through brief recoveries."""
-        old_origins, members, empty = self._origins, self._members(), frozenset[str]()
+        old_origins, memberships, empty_set = self._origins, self._memberships(), frozenset[str]()
         self._origins = {}
         for key, problem in self._problems.items():
             if key in old_origins:
                 self._origins[key] = old_origins[key]
-            elif key not in members:
-                self._origins[key] = _Origins(problem.origins, problem.addresses)
+            elif key not in memberships:
+                self._origins[key] = _OutageOrigins(problem.origins, problem.addresses)
             else:
                 # It began under an earlier leader, and more may have changed since. So it explains
                 # only the names that this leader lists in place of others.
-                is_sample = key[0] == Kind.ALL_DOWN and UNLISTED_NAMES in members
-                addresses = problem.addresses if is_sample else empty
-                self._origins[key] = _Origins(empty, addresses)
-        for key in (members.keys() & old_origins.keys()) - self._problems.keys():
+                is_sample = key[0] == Kind.ALL_DOWN and UNLISTED_KEY in memberships
+                addresses = problem.addresses if is_sample else empty_set
+                self._origins[key] = _OutageOrigins(empty_set, addresses)
+        for key in (memberships.keys() & old_origins.keys()) - self._problems.keys():
             # A site that has recovered is no longer failing gradually.
-            self._origins[key] = old_origins[key]._replace(active_origins=empty)
+            self._origins[key] = old_origins[key]._replace(active_origins=empty_set)
 
     def _update_firing(self, now: Now) -> None:
         """Record which alerts of the incidents still fire, and which have ended."""
-        members = self._members()
+        memberships = self._memberships()
         effects = {key for problem in self._problems.values() for key in problem.effects}
         # The kinds of which it is not known which alerts are behind their count.
         overflow_kinds = {
             k[0] for k, problem in self._problems.items() if k[1] == MORE and not problem.effects
         }
-        self._interrupted_keys &= members.keys()
-        self._seen_mono = {key: self._seen_mono[key] for key in members}
-        for key, (_, severity) in members.items():
+        self._interrupted_keys &= memberships.keys()
+        self._seen_mono = {key: self._seen_mono[key] for key in memberships}
+        for key, (_, severity) in memberships.items():
             if key in self._problems:
                 if self._fires(key, severity):
                     self._interrupted_keys.discard(key)
@@ -247,7 +248,7 @@ class IncidentLog:
                 continue
             self._seen_mono[key] = max(self._seen_mono[key], now.mono)
 
-    def _expire(self, now: Now) -> None:
+    def _expire_ended_alerts(self, now: Now) -> None:
         """Remove the alerts that have been gone for `RESOLVE_S` from their incidents."""
         ended_keys = {key for key, mono in self._seen_mono.items() if now.mono - mono >= RESOLVE_S}
         for incident in self.incidents if ended_keys else ():
@@ -262,23 +263,23 @@ class IncidentLog:
                     incident, problems=open_entries, evidence=evidence
                 )
 
-    def _join_causes(self, keys: Iterable[Key], now: Now) -> dict[Key, str | None]:
+    def _attach_to_causes(self, keys: Iterable[Key], now: Now) -> dict[Key, str | None]:
         """Add problems to the incidents of their causes, and return those that must be notified.
 
         Each comes with the id of the warning incident that it would make critical, if any.
         """
-        members = self._members()
+        memberships = self._memberships()
         candidates: dict[Key, str | None] = {}
         for key in keys:
-            problem, (id_, severity) = self._problems[key], members.get(key, (None, None))
+            problem, (id_, severity) = self._problems[key], memberships.get(key, (None, None))
             if severity in ("critical", problem.severity):
                 continue
             incident = self._incidents[id_] if id_ else self._incident_of_cause(key, problem)
             is_overflowing = id_ is None and (key[0], MORE) in self._problems
-            if incident is None or (incident.severity, problem.severity) == _SEVERITIES:
+            if incident is None or (incident.severity, problem.severity) == _ESCALATION:
                 candidates[key] = incident.id if incident else None
             elif not (is_overflowing and self._is_counted(key, problem, incident)):
-                self._add(incident, [key], now)
+                self._add_problems(incident, [key], now)
         return candidates
 
     def _incident_of_cause(self, key: Key, problem: Problem) -> Incident | None:
@@ -286,35 +287,35 @@ class IncidentLog:
         # An obstacle is linked to only one of the names that it blocks, so that name must not join
         # by it while the others are notified.
         obstacles = {digest(*effect) for effect in problem.effects}
-        evidence = (problem.cause_keys - obstacles) | {digest(*key)}
+        cause_keys = (problem.cause_keys - obstacles) | {digest(*key)}
         for incident in [incident for incident in self._incidents.values() if incident.problems]:
             if self._is_counted(key, problem, incident) or self._is_same_outage(problem, incident):
                 return incident
             if (problem.severity, incident.severity) != ("critical", "critical"):
                 continue
-            if not evidence.isdisjoint(incident.evidence):
+            if not cause_keys.isdisjoint(incident.evidence):
                 return incident
-            ongoing = {p[:2] for p in incident.problems} - self._interrupted_keys
+            ongoing_keys = {p[:2] for p in incident.problems} - self._interrupted_keys
             if (
                 incident.kind == Kind.FAILOVER_BLOCKED
                 and not incident.evidence
-                and ongoing & problem.effects
+                and ongoing_keys & problem.effects
             ):
                 # Its notification could not name the obstacle, so send it again with this one.
-                kept_evidence = tuple(sorted(evidence))[:_CAUSE_KEYS_MAX]
+                kept_evidence = tuple(sorted(cause_keys))[:_CAUSE_KEYS_MAX]
                 return replace(incident, evidence=kept_evidence, unsent=incident.unsent + 1)
         return None
 
     def _is_counted(self, key: Key, problem: Problem, incident: Incident) -> bool:
         """Return whether a problem is one of the unlisted alerts that an incident has counted."""
-        counts = ((key[0], MORE, severity) for severity in (problem.severity, "critical"))
-        if not any(count in incident.problems for count in counts):
+        overflow_entries = ((key[0], MORE, severity) for severity in (problem.severity, "critical"))
+        if not any(overflow_entry in incident.problems for overflow_entry in overflow_entries):
             return False
         # It cannot have been behind the count if it begins well after that has ended, or if it
         # follows from a failure after the latest incident of its kind.
         same_kind = (i for i in self._incidents.values() if any(p[0] == key[0] for p in i.problems))
-        is_old = problem.failed_wall <= max(match.since_wall for match in same_kind) + CRITICAL_S
-        return is_old and self._updated_mono - self._seen_mono[key[0], MORE] <= CRITICAL_S
+        is_old = problem.failed_wall <= max(i.since_wall for i in same_kind) + CRITICAL_DELAY_S
+        return is_old and self._updated_mono - self._seen_mono[key[0], MORE] <= CRITICAL_DELAY_S
 
     def _is_same_outage(self, problem: Problem, incident: Incident) -> bool:
         """Return whether a problem follows from the very failures that opened an incident."""
@@ -329,69 +330,69 @@ class IncidentLog:
         addresses = {address for k in peers for address in self._origins[k].addresses}
         return bool(problem.addresses) and problem.addresses <= addresses
 
-    def _add(self, incident: Incident, keys: Iterable[Key], now: Now) -> None:
-        problems = {p[:2]: p[2] for p in incident.problems}
+    def _add_problems(self, incident: Incident, keys: Iterable[Key], now: Now) -> None:
+        severity_by_key = {p[:2]: p[2] for p in incident.problems}
         for key in keys:
             severity = self._problems[key].severity
-            problems[key] = worst_severity((severity, problems.get(key, severity)))
+            severity_by_key[key] = worst_severity((severity, severity_by_key.get(key, severity)))
             self._seen_mono[key] = now.mono
             self._hold_down.reset(key, severity)
-        entries = tuple((*key, severity) for key, severity in problems.items())
+        entries = tuple((*key, severity) for key, severity in severity_by_key.items())
         self._incidents[incident.id] = replace(incident, problems=entries)
 
     # -------------------------------------------------------------------------------- new incidents
 
-    def _same_incident(self, due: Key, other: Key, waiting: Mapping[Key, str | None]) -> bool:
-        """Return whether the problem ``other`` belongs to the incident that ``due`` opens.
+    def _same_incident(self, key: Key, peer_key: Key, waiting: Mapping[Key, str | None]) -> bool:
+        """Return whether the problem ``peer_key`` belongs to the incident that ``key`` opens.
 
         Critical problems that are waiting now all started within one hold-down. Warnings that start
         together share an incident only if they are of one kind, as after a reload.
         """
-        trigger, problem = self._problems[due], self._problems[other]
-        if waiting[other] != waiting[due] or (trigger.severity, problem.severity) == _SEVERITIES:
+        trigger, problem = self._problems[key], self._problems[peer_key]
+        if waiting[peer_key] != waiting[key] or (trigger.severity, problem.severity) == _ESCALATION:
             return False
         if problem.severity == "critical":
             return True
         if _same_key(trigger.alert, problem.alert):
             return trigger.severity == "warning" or self._shares_origin(problem, waiting)
-        is_same_kind = (trigger.severity, due[0]) == ("warning", other[0])
-        return is_same_kind and self._hold_down.remaining_s(other, "warning") <= CRITICAL_S
+        is_same_kind = (trigger.severity, key[0]) == ("warning", peer_key[0])
+        return is_same_kind and self._hold_down.remaining_s(peer_key, "warning") <= CRITICAL_DELAY_S
 
     def _shares_origin(self, warning: Problem, keys: Iterable[Key]) -> bool:
         """Return whether a warning about an outage concerns a failure that is also critical."""
-        criticals = (item for key in keys if (item := self._problems[key]).severity == "critical")
+        criticals = (p for key in keys if (p := self._problems[key]).severity == "critical")
         return any(p.origins & warning.origins or not p.origins for p in criticals)
 
     def _open_incident(self, keys: Sequence[Key], escalated_id: str | None, now: Now) -> None:
         """Open an incident for ``keys``, or make the warning ``escalated_id`` critical."""
         alert = self._alerts_of(keys)[0]
         facts = alert.facts or NO_FACTS
-        id_ = escalated_id or self._shared_id(alert.kind) or digest(now.wall, *keys[0])
-        old_incident = self._incidents.get(id_)
+        incident_id = escalated_id or self._get_shared_id(alert.kind) or digest(now.wall, *keys[0])
+        old_incident = self._incidents.get(incident_id)
         old_problems = old_incident.problems if old_incident else ()
         if escalated_id:  # Warnings that only started together with this one leave its incident.
             shown_keys = self._problems_sharing_alerts(keys)
             old_problems = tuple(p for p in old_problems if p[:2] in shown_keys)
-            self._unsent_problems.pop(id_, None)
+            self._unsent_problems.pop(incident_id, None)
         alerts = self._alerts_of(dict.fromkeys([*keys, *(p[:2] for p in old_problems)]))
-        others = sum(max((alert.facts or NO_FACTS).omitted_count, 1) for alert in alerts) - 1
-        evidence = {item for key in keys for item in self._problems[key].cause_keys}
+        num_others = sum(max((alert.facts or NO_FACTS).omitted_count, 1) for alert in alerts) - 1
+        cause_keys = {cause_key for key in keys for cause_key in self._problems[key].cause_keys}
         incident = Incident(
-            id_,
+            incident_id,
             alert.severity,
             old_incident.since_wall
             if old_incident and old_incident.problems
             else min(alert.since_wall for alert in alerts),
-            alert.sentence + (f" (and {plural(others, 'other alert')})" if others else ""),
+            alert.sentence + (f" (and {plural(num_others, 'other alert')})" if num_others else ""),
             old_problems,
             title=label_of(alert),
             kind=alert.kind,
             subject=facts.shown_subject or display_subject(alert.kind, alert.subject, facts.server),
-            others=others,
-            evidence=tuple(sorted(evidence))[:_CAUSE_KEYS_MAX],
+            others=num_others,
+            evidence=tuple(sorted(cause_keys))[:_CAUSE_KEYS_MAX],
             unsent=1 + (old_incident.unsent if old_incident else 0),
         )
-        self._add(incident, keys, now)
+        self._add_problems(incident, keys, now)
 
     def _problems_sharing_alerts(self, keys: Iterable[Key]) -> set[Key]:
         """Return all problems that are shown by the same alerts as ``keys``."""
@@ -419,14 +420,14 @@ def _same_key(alert: StatusAlert, other_alert: StatusAlert) -> bool:
 
 def _stored_alert(incident: Incident) -> StatusAlert:
     """Return the root cause of an incident whose alerts this leader has not seen yet."""
-    step, facts = "run dnslbctl status", NO_FACTS._replace(shown_subject=incident.subject)
+    next_step, facts = "run dnslbctl status", NO_FACTS._replace(shown_subject=incident.subject)
     return StatusAlert(
         incident.severity,
         incident.kind,
         incident.subject,
         incident.since_wall,
         incident.summary,
-        step,
+        next_step,
         facts=facts,
     )
 
@@ -435,8 +436,8 @@ def _display_alert(problems: Sequence[Problem]) -> StatusAlert:
     """Return the alert that problems share, titled with only the names that are most affected."""
     alert = problems[0].alert
     worst = [problem for problem in problems if problem.name and problem.severity == alert.severity]
-    down = [problem for problem in worst if not problem.is_held]
-    names = sorted({problem.name for problem in down or worst})
+    outages = [problem for problem in worst if not problem.is_held]
+    names = sorted({problem.name for problem in outages or worst})
     if (
         alert.kind != Kind.OUTAGE
         or alert.facts is None
@@ -447,7 +448,7 @@ def _display_alert(problems: Sequence[Problem]) -> StatusAlert:
     subject = outage_subject(
         origins.pop() if len(origins) == 1 else "", alert.severity, names or alert.facts.names
     )
-    facts = alert.facts._replace(shown_subject=subject, is_only_held=bool(worst) and not down)
+    facts = alert.facts._replace(shown_subject=subject, is_only_held=bool(worst) and not outages)
     return alert._replace(facts=facts)
 
 

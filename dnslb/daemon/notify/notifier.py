@@ -24,7 +24,7 @@ from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.daemon.notify.failovers import FailoverLog
 from dnslb.daemon.notify.hold_down import SAMPLE_S
 from dnslb.daemon.notify.incidents import IncidentLog, Notification
-from dnslb.daemon.notify.problems import Key, Problem, problems_in
+from dnslb.daemon.notify.problems import Key, Problem, problems_by_key
 from dnslb.daemon.notify.tracker import IncidentTracker
 from dnslb.election.interfaces import EventRecorder
 from dnslb.errors import StoreError
@@ -43,13 +43,13 @@ STORE_RETRY_S = 10.0
 DELIVERY_ATTEMPTS_MAX = 30
 """The attempts to deliver a message that is not about an open incident: about two hours."""
 FAILURE_KIND = Kind.NOTIFY_FAILED
-_BACKOFF = Backoff(initial_s=2.0, max_s=300.0)
+_DELIVERY_BACKOFF = Backoff(initial_s=2.0, max_s=300.0)
 _PAGE_BACKOFF = Backoff(initial_s=2.0, max_s=15.0)
 
 # Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.daemon.notifier")
 
-Deliver = Callable[[Notification, float], Awaitable["DeliveryFailure | None"]]
+DeliverFn = Callable[[Notification, float], Awaitable["DeliveryFailure | None"]]
 """Sends one notification; see `dnslb.daemon.notify.delivery.Delivery.deliver`."""
 
 
@@ -66,14 +66,14 @@ class LocalIncidentStore(Store, Protocol):
 
 
 class _Retry(NamedTuple):
-    failures: int = 0
+    fail_count: int = 0
     not_before_mono: float = -math.inf
 
 
 class AlertNotifier:
     """The background tasks that turn alerts into incidents, and deliver their notifications.
 
-    ``is_leader`` returns whether this instance holds the lease. ``own_store`` persists the
+    ``is_leader`` returns whether this instance holds the lease. ``local_store`` persists the
     incidents that are local to this instance. ``make_delivery`` creates the sender; the default
     uses `dnslb.daemon.notify.delivery`.
     """
@@ -86,10 +86,10 @@ class AlertNotifier:
         coordinator: Coordinator,
         *,
         is_leader: Callable[[], bool],
-        own_store: LocalIncidentStore,
+        local_store: LocalIncidentStore,
         alerts: Alerts,
         record_event: EventRecorder,
-        make_delivery: Callable[[NotifyConfig, str], Awaitable[Deliver]] | None = None,
+        make_delivery: Callable[[NotifyConfig, str], Awaitable[DeliverFn]] | None = None,
     ) -> None:
         self._instance_id = config.instance_id
         self._owner_id = config.owner_id or config.instance_id
@@ -97,26 +97,26 @@ class AlertNotifier:
         self._status = status
         self._is_leader = is_leader
         self._shared_store = coordinator.store
-        self._own_store = own_store
+        self._local_store = local_store
         self._alerts = alerts
         self._record_event = record_event
         self._make_delivery = make_delivery or _make_delivery
-        self.incidents = IncidentTracker(
+        self.tracker = IncidentTracker(
             coordinator.local_alert_kinds,
             self._owner_id,
             lambda: coordinator.cluster.view().term,
             clock.now(),
         )
         self._config: NotifyConfig | None = None
-        self._deliver: Deliver | None = None
-        self._failovers: FailoverLog | None = None
+        self._deliver: DeliverFn | None = None
+        self._failover_log: FailoverLog | None = None
         # The alerts of the latest status, and their problems.
         self._problems: tuple[object, dict[Key, Problem]] = (None, {})
         self._retries: dict[tuple[str, bool], _Retry] = {}
         # The end of the wait that the receiver asked for with Retry-After.
         self._not_before_mono = -math.inf
-        self._has_work = trio.Event()
-        self._scope = trio.CancelScope()
+        self._wakeup_event = trio.Event()
+        self._cancel_scope = trio.CancelScope()
         self._configure(config.notify)
 
     def reconfigure(self, config: NotifyConfig | None) -> None:
@@ -132,40 +132,40 @@ class AlertNotifier:
         if config != self._config:
             self._config, self._deliver = config, None
         is_enabled = config is not None and config.failovers
-        self._failovers = (self._failovers or FailoverLog()) if is_enabled else None
+        self._failover_log = (self._failover_log or FailoverLog()) if is_enabled else None
 
-    def observe(self, status: Status) -> None:
+    def observe_status(self, status: Status) -> None:
         """Look for failovers in a new status, if they are to be notified."""
-        if self._failovers is not None:
-            self._failovers.observe(status, is_leader=self._is_leader())
+        if self._failover_log is not None:
+            self._failover_log.observe(status, is_leader=self._is_leader())
 
     async def run(self) -> None:
         """Track, store and notify incidents, until cancelled or stopped."""
-        with self._scope:
-            self.incidents.start(await self._load_own_incidents(), self._clock.now())
+        with self._cancel_scope:
+            self.tracker.start(await self._load_own_incidents(), self._clock.now())
             async with trio.open_nursery() as nursery:
                 for task in (
                     self._track_incidents,
-                    self._deliver_due,
-                    partial(self._save, self._own_store, lambda: self.incidents.own),
-                    partial(self._save, self._shared_store, lambda: self.incidents.shared),
+                    self._delivery_loop,
+                    partial(self._save_loop, self._local_store, lambda: self.tracker.own),
+                    partial(self._save_loop, self._shared_store, lambda: self.tracker.shared_log),
                 ):
-                    nursery.start_soon(self._keep_running, task)
+                    nursery.start_soon(self._restart_on_error, task)
 
     def stop(self) -> None:
         """End `run`, so that nothing is stored after the record of a clean shutdown."""
-        self._scope.cancel()
+        self._cancel_scope.cancel()
 
-    async def resolve_orphans(self) -> None:
+    async def resolve_orphaned_incidents(self) -> None:
         """Resolve this instance's own incidents, before it stops and loses its state directory."""
-        for incident in self.incidents.orphans() if self._config is not None else ():
+        for incident in self.tracker.orphaned_incidents() if self._config is not None else ():
             note = f"{self._instance_id} has stopped; if the cause remains, a new incident follows"
             message = Notification(incident, "resolved", notes=(note,))
-            if await self._send(message):
-                self.incidents.own.forget(incident.id)
-                await _record(self._own_store, self.incidents.own.incidents, is_logged=False)
+            if await self._try_send(message):
+                self.tracker.own.forget(incident.id)
+                await _try_store(self._local_store, self.tracker.own.incidents, skip_log=False)
 
-    async def _keep_running(self, task: Callable[[], Awaitable[None]]) -> None:
+    async def _restart_on_error(self, task: Callable[[], Awaitable[None]]) -> None:
         while True:
             try:
                 await task()
@@ -183,43 +183,43 @@ class AlertNotifier:
     async def _track_incidents(self) -> None:
         while True:
             await trio.sleep_until(next_tick(SAMPLE_S))
-            status, incidents = self._status.value, self.incidents
+            status, tracker = self._status.value, self.tracker
             if status.attention is not self._problems[0]:
-                self._problems = (status.attention, problems_in(status))
-            old_incidents = [incident_log.incidents for incident_log in incidents.logs]
+                self._problems = (status.attention, problems_by_key(status))
+            old_incidents = [incident_log.incidents for incident_log in tracker.logs]
             notifies = self._config is not None
-            incidents.update(
+            tracker.update(
                 self._problems[1], self._clock.now(), is_leader=self._is_leader(), notifies=notifies
             )
-            if old_incidents != [entry.incidents for entry in incidents.logs] or any(self._due()):
+            if old_incidents != [entry.incidents for entry in tracker.logs] or any(self._due()):
                 self._wake()
 
     def _wake(self) -> None:
-        self._has_work.set()
-        self._has_work = trio.Event()
+        self._wakeup_event.set()
+        self._wakeup_event = trio.Event()
 
     # -------------------------------------------------------------------------------------- storing
 
     async def _load_own_incidents(self) -> tuple[Incident, ...]:
         try:
-            return (await self._own_store.read()).incidents
+            return (await self._local_store.read()).incidents
         except StoreError as error:
             log.warning("cannot load the open incidents, so they may be notified again: %s", error)
             return ()
 
-    async def _save(self, store: Store, current_log: Callable[[], IncidentLog | None]) -> None:
+    async def _save_loop(self, store: Store, current_log: Callable[[], IncidentLog | None]) -> None:
         """Store the incidents of ``current_log`` whenever they change."""
         has_failed = False
         while True:
-            if (incidents := current_log()) is None or incidents.incidents == incidents.stored:
-                await self._has_work.wait()
+            if (incidents := current_log()) is None or incidents.incidents == incidents.snapshot:
+                await self._wakeup_event.wait()
                 continue
             snapshot = incidents.incidents
-            has_failed = not await _record(store, snapshot, is_logged=has_failed)
+            has_failed = not await _try_store(store, snapshot, skip_log=has_failed)
             if has_failed:
                 await trio.sleep(STORE_RETRY_S)
             else:
-                incidents.stored = snapshot
+                incidents.snapshot = snapshot
 
     # ----------------------------------------------------------------------------------- delivering
 
@@ -227,44 +227,44 @@ class AlertNotifier:
         """Yield the undelivered messages, each with its incident's log if it has one."""
         if self._config is not None:
             now = self._clock.now()
-            yield from self.incidents.due(now, self._config.remind_every_s)
-            if self._failovers is not None and (message := self._failovers.due_message(now)):
+            yield from self.tracker.due(now, self._config.remind_every_s)
+            if self._failover_log is not None and (message := self._failover_log.due_message(now)):
                 yield None, message
 
-    async def _deliver_due(self) -> None:
+    async def _delivery_loop(self) -> None:
         """Deliver at most one message per second, which is all that some receivers accept.
 
         Each message has its own backoff, so that one that is rejected does not block the rest.
         """
         while True:
-            await self._has_work.wait()
-            due, mono = list(self._due()), self._clock.now().mono
-            self._retries = {_key(item): self._retries.get(_key(item), _Retry()) for _, item in due}
-            ready = [pair for pair in due if self._retries[_key(pair[1])].not_before_mono <= mono]
+            await self._wakeup_event.wait()
+            msgs, mono = list(self._due()), self._clock.now().mono
+            self._retries = {_key(msg): self._retries.get(_key(msg), _Retry()) for _, msg in msgs}
+            ready = [pair for pair in msgs if self._retries[_key(pair[1])].not_before_mono <= mono]
             if ready and mono >= self._not_before_mono:
                 await self._attempt_delivery(*min(ready, key=lambda pair: self._sort_key(pair[1])))
 
     def _sort_key(self, message: Notification) -> tuple[bool, int, int]:
-        severity = SEVERITIES.index(message.incident.severity)
-        return not _is_page(message), self._retries[_key(message)].failures, severity
+        severity_rank = SEVERITIES.index(message.incident.severity)
+        return not _is_page(message), self._retries[_key(message)].fail_count, severity_rank
 
     async def _attempt_delivery(self, incidents: IncidentLog | None, message: Notification) -> None:
-        failures = self._retries[_key(message)].failures + 1
-        if await self._send(message):
+        failure_count = self._retries[_key(message)].fail_count + 1
+        if await self._try_send(message):
             # The receiver works again, so the other messages need not wait for their backoff.
-            self._retries = {key: _Retry(retry.failures) for key, retry in self._retries.items()}
-        elif _is_open(message) or failures < DELIVERY_ATTEMPTS_MAX:
-            backoff = _PAGE_BACKOFF if _is_page(message) else _BACKOFF
-            delay_s = backoff.delay_s(failures, random.random())
-            self._retries[_key(message)] = _Retry(failures, self._clock.now().mono + delay_s)
+            self._retries = {key: _Retry(retry.fail_count) for key, retry in self._retries.items()}
+        elif _is_incident_open(message) or failure_count < DELIVERY_ATTEMPTS_MAX:
+            backoff = _PAGE_BACKOFF if _is_page(message) else _DELIVERY_BACKOFF
+            delay_s = backoff.delay_s(failure_count, random.random())
+            self._retries[_key(message)] = _Retry(failure_count, self._clock.now().mono + delay_s)
             return
         if incidents is not None:
-            self.incidents.record_delivery(incidents, message, self._clock.now())
+            self.tracker.record_delivery(incidents, message, self._clock.now())
             self._wake()
-        elif self._failovers is not None:
-            self._failovers.finish_message(self._clock.now())
+        elif self._failover_log is not None:
+            self._failover_log.finish_message(self._clock.now())
 
-    async def _send(self, message: Notification) -> bool:
+    async def _try_send(self, message: Notification) -> bool:
         """Make one attempt to deliver a message, report the result, and return whether it did."""
         config, deliver = self._config, self._deliver
         assert config is not None
@@ -284,47 +284,47 @@ class AlertNotifier:
             self._record_event("notified", text, incident=message.incident.id)
         elif config is self._config:
             self._not_before_mono = self._clock.now().mono + failure.retry_after_s
-            step = "check the [notify] settings and the receiver, then run dnslb notify test"
-            self._alert(failure.reason, f"{step} --config FILE")
+            next_step = "check the [notify] settings and the receiver, then run dnslb notify test"
+            self._alert(failure.reason, f"{next_step} --config FILE")
         return failure is None
 
     def _alert(self, error: str, next_step: str) -> None:
-        sentence = f"notifications cannot be delivered: {error}"
-        self._alerts.put("warning", FAILURE_KIND, FAILURE_KIND, sentence, next_step)
+        message = f"notifications cannot be delivered: {error}"
+        self._alerts.put("warning", FAILURE_KIND, FAILURE_KIND, message, next_step)
 
 
-def _is_open(message: Notification) -> bool:
+def _is_incident_open(message: Notification) -> bool:
     return message.state == "firing" and bool(message.incident.problems)
 
 
 def _key(message: Notification) -> tuple[str, bool]:
     """Return what a message's attempts are counted by. They begin again when its incident ends."""
-    return message.id, _is_open(message)
+    return message.id, _is_incident_open(message)
 
 
 def _is_page(message: Notification) -> bool:
-    is_new = _is_open(message) and not message.is_reminder
+    is_new = _is_incident_open(message) and not message.is_reminder
     return is_new and message.incident.severity == "critical"
 
 
-async def _record(store: Store, incidents: tuple[Incident, ...], *, is_logged: bool) -> bool:
-    """Store incidents, and return whether that worked. A failure is logged unless ``is_logged``."""
+async def _try_store(store: Store, incidents: tuple[Incident, ...], *, skip_log: bool) -> bool:
+    """Store incidents, and return whether that worked. A failure is logged unless ``skip_log``."""
     try:
         await store.propose((RecordIncidents(incidents),))
     except StoreError as error:
         # This fails while the cluster has members of an older release, so it is no warning.
-        if not is_logged:
+        if not skip_log:
             log.info("cannot store the open incidents, so a restart may repeat them: %s", error)
         return False
     return True
 
 
-async def _make_delivery(config: NotifyConfig, instance_id: str) -> Deliver:
+async def _make_delivery(config: NotifyConfig, instance_id: str) -> DeliverFn:
     """Create the notification sender in a thread, since its imports would block the event loop."""
 
-    def build_delivery() -> Deliver:
-        from dnslb.daemon.notify.delivery import Delivery  # noqa: PLC0415 - lazy: most tell nobody
+    def build_delivery() -> DeliverFn:
+        from dnslb.daemon.notify.delivery import Sender  # noqa: PLC0415 - lazy: most tell nobody
 
-        return Delivery(config, instance_id).deliver
+        return Sender(config, instance_id).deliver
 
     return await trio.to_thread.run_sync(build_delivery)

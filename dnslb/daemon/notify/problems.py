@@ -27,7 +27,7 @@ _SEPARATE_ZONES_MAX = 3
 """If more zones than this fail, they have a common cause even if the provider refuses each."""
 _SEPARATE_AFTER_S = 60.0
 """A zone that still worked this long after another one had failed has a cause of its own."""
-UNLISTED_NAMES: Key = (Kind.ALL_DOWN, MORE)
+UNLISTED_KEY: Key = (Kind.ALL_DOWN, MORE)
 _HEALTHY_RULES = ("verdict", "min-published", "recovery", "replacement")
 """The selection rules of a name that is not down."""
 _PROVIDER_KINDS = (Kind.ZONE_ERROR, Kind.ZONE_ERRORS, Kind.ZONE_UNKNOWN, Kind.FAILOVER_BLOCKED)
@@ -62,25 +62,25 @@ class Problem(NamedTuple):
         return self.alert.severity
 
 
-def problems_in(status: Status) -> dict[Key, Problem]:
+def problems_by_key(status: Status) -> dict[Key, Problem]:
     """Return the status's problems, keyed by an identity that survives a leader change.
 
     Held changes are keyed by RRset, because a change gets a new id whenever its addresses change.
     """
-    separate_zones = _separate_failures(status)
+    separate_zones = _independently_failed_zones(status)
     alerts = _without_summaries(status, separate_zones)
     urgent = [alert for alert in alerts if alert.severity != "info" and alert.kind != Kind.OUTAGE]
     if not urgent:
         return {}
-    has_held = any(entry_of(alert.kind).needs_approval for alert in urgent)
-    key_by_change = {change.id: change.key for change in status.changes} if has_held else {}
+    has_held_changes = any(entry_of(alert.kind).needs_approval for alert in urgent)
+    key_by_change = {change.id: change.key for change in status.changes} if has_held_changes else {}
 
-    def key_of(alert: StatusAlert) -> Key:
+    def problem_key(alert: StatusAlert) -> Key:
         return alert.kind, str(key_by_change.get(alert.subject, alert.subject))
 
-    blockers = _blocked_failovers(urgent)
+    blocker_by_name = _failover_blockers_by_name(urgent)
     problems: dict[Key, Problem] = {}
-    for alert, root in _with_roots(urgent, [with_shown_subject(entry, status) for entry in alerts]):
+    for alert, root in _with_roots(urgent, [with_shown_subject(alert, status) for alert in alerts]):
         if root.kind == Kind.OUTAGE and alert.kind != Kind.FAILOVER_BLOCKED:
             name = (
                 key_by_change[alert.subject].name
@@ -88,54 +88,52 @@ def problems_in(status: Status) -> dict[Key, Problem]:
                 else alert.subject
             )
             effect = _outage_effect(root, alert.severity, alert.kind, name, status)
-            if alert.severity == "critical" and blockers.get(name) == root.subject:
+            if alert.severity == "critical" and blocker_by_name.get(name) == root.subject:
                 effect = effect._replace(effects=frozenset({(Kind.FAILOVER_BLOCKED, name)}))
-            problems[key_of(alert)] = effect
+            problems[problem_key(alert)] = effect
         elif root.kind != Kind.OUTAGE:
-            problem = problems.get(key_of(root))
+            problem = problems.get(problem_key(root))
             problem = problem or Problem(
                 root,
                 cause_keys=_cause_keys(root, status, separate_zones),
-                failed_wall=_latest_failure(status.loadbalancers.get(root.subject)),
+                failed_wall=_latest_failure_wall(status.loadbalancers.get(root.subject)),
             )
             if alert is not root:
                 # The warnings that a blocked failover covers are its obstacles, not its effects.
                 obstacles = (
-                    {digest(*key_of(alert))} if root.kind == Kind.FAILOVER_BLOCKED else set()
+                    {digest(*problem_key(alert))} if root.kind == Kind.FAILOVER_BLOCKED else set()
                 )
                 problem = problem._replace(
                     alert=root._replace(
                         severity=worst_severity((problem.severity, alert.severity))
                     ),
-                    effects=problem.effects | {key_of(alert)},
+                    effects=problem.effects | {problem_key(alert)},
                     cause_keys=problem.cause_keys | obstacles,
                 )
-            problems[key_of(root)] = problem
-    return (
-        _with_unlisted_names(problems, alerts, status) if UNLISTED_NAMES in problems else problems
-    )
+            problems[problem_key(root)] = problem
+    return _with_unlisted_names(problems, alerts, status) if UNLISTED_KEY in problems else problems
 
 
 def digest(*parts: object) -> str:
     return hashlib.blake2b(" ".join(map(str, parts)).encode(), digest_size=8).hexdigest()
 
 
-def _blocked_failovers(alerts: Sequence[StatusAlert]) -> dict[str, str | None]:
+def _failover_blockers_by_name(alerts: Sequence[StatusAlert]) -> dict[str, str | None]:
     """Return the subject of the root cause for each name whose failover is blocked."""
     blocked_alerts = (alert for alert in alerts if alert.kind == Kind.FAILOVER_BLOCKED)
     return {alert.subject: alert.part_of for alert in blocked_alerts if alert.subject != MORE}
 
 
-def _separate_failures(status: Status) -> dict[str, str]:
+def _independently_failed_zones(status: Status) -> dict[str, str]:
     """Return the provider of each zone whose failure is unrelated to the provider's oldest one."""
-    rows = (r for r in status.attention if r.kind == Kind.ZONE_ERROR and r.subject in status.zones)
+    errs = (r for r in status.attention if r.kind == Kind.ZONE_ERROR and r.subject in status.zones)
     oldest_alerts: dict[str, StatusAlert] = {}
     separate_zones = {}
-    for alert in sorted(rows, key=lambda row: row.since_wall):
+    for alert in sorted(errs, key=lambda alert: alert.since_wall):
         zone = status.zones[alert.subject]
         oldest_alert = oldest_alerts.setdefault(zone.provider, alert)
-        worked_wall = max(zone.last_read_wall or 0.0, zone.last_success_wall or 0.0)
-        worked_s = min(worked_wall, alert.since_wall) - oldest_alert.since_wall
+        last_ok_wall = max(zone.last_read_wall or 0.0, zone.last_success_wall or 0.0)
+        worked_s = min(last_ok_wall, alert.since_wall) - oldest_alert.since_wall
         if worked_s > _SEPARATE_AFTER_S and zone.error != status.zones[oldest_alert.subject].error:
             separate_zones[zone.name] = zone.provider
     return separate_zones
@@ -150,9 +148,9 @@ def _without_summaries(status: Status, separate_zones: Mapping[str, str]) -> Seq
             r.subject in separate_zones or (r.facts and r.facts.is_refusal) for r in zones
         )
         if has_own_cause and len(zones) <= _SEPARATE_ZONES_MAX:
-            rest = (alert for alert in alerts if alert is not summary)
+            kept_alerts = (alert for alert in alerts if alert is not summary)
             unlinked_alerts = (
-                r._replace(part_of=None) if r.part_of == summary.subject else r for r in rest
+                r._replace(part_of=None) if r.part_of == summary.subject else r for r in kept_alerts
             )
             alerts = link_to_root_causes(unlinked_alerts, status.zones)
     return alerts
@@ -165,16 +163,16 @@ def _with_roots(
     roots = root_causes_by_subject(alerts)
     # A cause may have a cause of its own, as when an agent's member is cut off from the quorum.
     indirect_roots: Mapping[str, StatusAlert] = {
-        entry.subject: roots[entry.part_of] for entry in alerts if entry.part_of in roots
+        alert.subject: roots[alert.part_of] for alert in alerts if alert.part_of in roots
     }
-    causes: dict[str, set[str | None]] = {}
+    causes_by_kind: dict[str, set[str | None]] = {}
     for alert in urgent_alerts:
         if alert.subject != MORE:
-            causes.setdefault(alert.kind, set()).add(alert.part_of)
+            causes_by_kind.setdefault(alert.kind, set()).add(alert.part_of)
     for alert in urgent_alerts:
         cause = alert.part_of
-        if cause is None and alert.subject == MORE and len(causes.get(alert.kind, ())) == 1:
-            (cause,) = causes[alert.kind]
+        if cause is None and alert.subject == MORE and len(causes_by_kind.get(alert.kind, ())) == 1:
+            (cause,) = causes_by_kind[alert.kind]
         yield alert, roots.get(cause or "") or indirect_roots.get(cause or "") or alert
 
 
@@ -189,8 +187,8 @@ def _cause_keys(alert: StatusAlert, status: Status, separate: Mapping[str, str])
         return frozenset()  # It quotes only the oldest failure.
     if facts.server or not facts.provider_error:
         return frozenset({digest(facts.server)} if facts.server else ())
-    view = status.loadbalancers.get(alert.subject)
-    zone = status.zones.get(alert.subject) or status.zones.get((view and view.zone) or "")
+    lb_view = status.loadbalancers.get(alert.subject)
+    zone = status.zones.get(alert.subject) or status.zones.get((lb_view and lb_view.zone) or "")
     if facts.is_refusal or alert.kind not in _PROVIDER_KINDS or (zone and zone.name in separate):
         return frozenset({digest(facts.provider_error)})
     provider = zone.provider if zone else provider
@@ -203,13 +201,13 @@ def _outage_effect(
     alert = outage._replace(severity=severity)
     if entry_of(kind).scope == "site":
         return Problem(alert, origins=frozenset({subject}))
-    if (view := status.loadbalancers.get(subject)) is None:
+    if (lb_view := status.loadbalancers.get(subject)) is None:
         return Problem(alert)
-    origins = frozenset(entry.site or entry.address for entry in view.down_addresses)
-    addresses = frozenset(entry.address for entry in view.down_addresses)
+    origins = frozenset(addr_view.site or addr_view.address for addr_view in lb_view.down_addresses)
+    addresses = frozenset(addr_view.address for addr_view in lb_view.down_addresses)
     # An override or a removal that takes the last healthy address out is a cause of its own.
-    removals = {f"{address} (removed)" for address in _last_selected_addresses(view) - addresses}
-    failed_wall = view.history[-1].at_wall if removals else _latest_failure(view)
+    removals = {f"{address} (removed)" for address in _last_selected_addresses(lb_view) - addresses}
+    failed_wall = lb_view.history[-1].at_wall if removals else _latest_failure_wall(lb_view)
     return Problem(
         alert,
         name=subject,
@@ -220,14 +218,14 @@ def _outage_effect(
     )
 
 
-def _last_selected_addresses(view: LoadBalancerView) -> frozenset[str]:
+def _last_selected_addresses(lb_view: LoadBalancerView) -> frozenset[str]:
     """Return the addresses that were selected just before a name went down, if it is down."""
-    decisions = reversed(view.history) if view.state == "down" else ()
+    decisions = reversed(lb_view.history) if lb_view.state == "down" else ()
     return frozenset(next((d.desired for d in decisions if d.rule in _HEALTHY_RULES), ()))
 
 
-def _latest_failure(view: LoadBalancerView | None) -> float:
-    return max(view.down_since.values() if view else (), default=-math.inf)
+def _latest_failure_wall(lb_view: LoadBalancerView | None) -> float:
+    return max(lb_view.down_since.values() if lb_view else (), default=-math.inf)
 
 
 def _with_unlisted_names(
@@ -245,5 +243,5 @@ def _with_unlisted_names(
         for name in (alert.facts or NO_FACTS).names
         if name in down
     }
-    count = problems[UNLISTED_NAMES]._replace(effects=frozenset((Kind.ALL_DOWN, n) for n in down))
-    return {**name_problems, **problems, UNLISTED_NAMES: count}
+    summary = problems[UNLISTED_KEY]._replace(effects=frozenset((Kind.ALL_DOWN, n) for n in down))
+    return {**name_problems, **problems, UNLISTED_KEY: summary}

@@ -32,33 +32,33 @@ _LEASE_RISK_KINDS = frozenset((*_NO_LEADER, *_NO_TERM_KINDS, Kind.RAFT_WAITING, 
 class IncidentTracker:
     """Routes each problem to the log that is responsible for it.
 
-    ``own_kinds`` are further kinds that are local to this instance. ``term`` returns the last term
-    that it knows of, and ``owner_id`` identifies the installation.
+    ``own_kinds`` are further kinds that are local to this instance. ``get_term`` returns the last
+    term that it knows of, and ``owner_id`` identifies the installation.
     """
 
     def __init__(
-        self, own_kinds: Container[str], owner_id: str, term: Callable[[], int | None], now: Now
+        self, own_kinds: Container[str], owner_id: str, get_term: Callable[[], int | None], now: Now
     ) -> None:
         # The cluster's incidents, as last stored or as this instance had them when it last led.
         self.last_stored: tuple[Incident, ...] = ()
         self.own = IncidentLog((), now)
         # The cluster's log, while this instance leads.
-        self.shared: IncidentLog | None = None
-        self._own_kinds = own_kinds
+        self.shared_log: IncidentLog | None = None
+        self._local_kinds = own_kinds
         self._owner_id = owner_id
-        self._term = term
+        self._get_term = get_term
         # It outlives a term, or an alert would never be due while the leader keeps changing.
         self._shared_hold_down = HoldDown()
         # The ids of the own incidents that are also in the cluster's log.
-        self._handed_over: set[str] = set()
+        self._handoff_ids: set[str] = set()
         # The kinds of the problems in the last update.
         self._firing_kinds: set[str] = set()
 
     def start(self, own_incidents: Iterable[Incident], now: Now) -> None:
         """Continue with this instance's stored incidents."""
-        self.own = IncidentLog(own_incidents, now, shared_id=self._shared_id)
+        self.own = IncidentLog(own_incidents, now, get_shared_id=self._shared_incident_id)
 
-    def use_stored(self, incidents: tuple[Incident, ...]) -> None:
+    def set_stored_incidents(self, incidents: tuple[Incident, ...]) -> None:
         """Record the incidents in the stored state that all instances share."""
         self.last_stored = incidents
 
@@ -66,33 +66,33 @@ class IncidentTracker:
         self, problems: Mapping[Key, Problem], now: Now, *, is_leader: bool, notifies: bool
     ) -> None:
         """Update both logs. ``notifies`` is whether notifications are configured."""
-        local = {key: item for key, item in problems.items() if self._is_own(key[0], item.severity)}
+        local = {key: p for key, p in problems.items() if self._is_own(key[0], p.severity)}
         self._firing_kinds = {kind for kind, _ in problems}
         if not is_leader:
-            self.shared = None
-        elif self.shared is None:
-            self.shared = IncidentLog(self.last_stored, now, self._shared_hold_down)
-            self.shared.stored = ()  # An earlier term may have ended before it stored them.
+            self.shared_log = None
+        elif self.shared_log is None:
+            self.shared_log = IncidentLog(self.last_stored, now, self._shared_hold_down)
+            self.shared_log.snapshot = ()  # An earlier term may have ended before it stored them.
         self.own.update(local, now)
-        if self.shared is not None:
-            self.shared.update(problems, now, is_ignored=local.__contains__)
+        if self.shared_log is not None:
+            self.shared_log.update(problems, now, is_ignored=local.__contains__)
         for log in self.logs:
             for incident in log.incidents:
                 if not incident.problems and (not notifies or incident.kind == Kind.NOTIFY_FAILED):
                     log.forget(incident.id)
-        self._hand_over(now, notifies=notifies)
+        self._hand_over_to_cluster_log(now, notifies=notifies)
 
     @property
     def logs(self) -> tuple[IncidentLog, ...]:
-        return (self.own,) if self.shared is None else (self.shared, self.own)
+        return (self.own,) if self.shared_log is None else (self.shared_log, self.own)
 
     @property
-    def _of_cluster(self) -> tuple[Incident, ...]:
-        return self.last_stored if self.shared is None else self.shared.incidents
+    def _cluster_incidents(self) -> tuple[Incident, ...]:
+        return self.last_stored if self.shared_log is None else self.shared_log.incidents
 
     def open_incidents(self) -> Iterator[tuple[str, Incident]]:
         """Yield each open incident once, with its scope: "cluster" or "instance"."""
-        for entry in {item.id: item for item in (*self._of_cluster, *self.own.incidents)}.values():
+        for entry in {i.id: i for i in (*self._cluster_incidents, *self.own.incidents)}.values():
             if entry.problems:
                 entry = with_labels(entry)  # noqa: PLW2901
                 yield "instance" if self._is_own(entry.kind, entry.severity) else "cluster", entry
@@ -103,7 +103,7 @@ class IncidentTracker:
             for message in log.due_messages(now, remind_s):
                 incident = message.incident
                 is_handed_over = (
-                    log is self.own and incident.id in self._handed_over and not incident.unsent
+                    log is self.own and incident.id in self._handoff_ids and not incident.unsent
                 )
                 if not is_handed_over and incident.kind != Kind.NOTIFY_FAILED:
                     yield log, message
@@ -113,38 +113,38 @@ class IncidentTracker:
         if log is self.own:
             log.record_delivery(message, now)
         else:
-            current_log = self.shared or IncidentLog(self.last_stored, now)
+            current_log = self.shared_log or IncidentLog(self.last_stored, now)
             current_log.record_delivery(message, now)
             self.last_stored = current_log.incidents
 
-    def orphans(self) -> list[Incident]:
+    def orphaned_incidents(self) -> list[Incident]:
         """Return the notified incidents that no other instance would resolve for this one.
 
         A replica that has lost the Lease API cannot tell whether the others have too. It assumes
         so while its alert fires, since a page that stays open is safer than one that ends early.
         """
-        incidents = (item for item in self.own.incidents if item.sent_wall or not item.unsent)
-        ongoing = self._firing_kinds.intersection(_REPLICA_SHARED_KINDS)
-        return [i for i in incidents if i.id not in self._handed_over and i.kind not in ongoing]
+        incidents = (i for i in self.own.incidents if i.sent_wall or not i.unsent)
+        open_kinds = self._firing_kinds.intersection(_REPLICA_SHARED_KINDS)
+        return [i for i in incidents if i.id not in self._handoff_ids and i.kind not in open_kinds]
 
-    def _hand_over(self, now: Now, *, notifies: bool) -> None:
-        cluster_ids = {incident.id for incident in self._of_cluster}
+    def _hand_over_to_cluster_log(self, now: Now, *, notifies: bool) -> None:
+        cluster_ids = {incident.id for incident in self._cluster_incidents}
         for entry in self.own.incidents:
-            if entry.id in self._handed_over and not (entry.problems and entry.id in cluster_ids):
+            if entry.id in self._handoff_ids and not (entry.problems and entry.id in cluster_ids):
                 # If the leader has resolved it while our alert still fires, that opens a new one.
                 self.own.forget(entry.id)
-            elif self.shared is not None and entry.id not in cluster_ids:
+            elif self.shared_log is not None and entry.id not in cluster_ids:
                 is_notified = not (notifies and entry.unsent)
                 if is_notified and entry.kind in (*_NO_LEADER, *_NO_TERM_KINDS):
-                    self.shared.adopt(entry, now)
-        self.last_stored = self._of_cluster
-        self._handed_over = {i.id for i in self.last_stored} & {i.id for i in self.own.incidents}
+                    self.shared_log.adopt(entry, now)
+        self.last_stored = self._cluster_incidents
+        self._handoff_ids = {i.id for i in self.last_stored} & {i.id for i in self.own.incidents}
 
     def _is_own(self, kind: str, severity: str) -> bool:
-        is_local = kind in self._own_kinds or kind == Kind.NOTIFY_FAILED
+        is_local = kind in self._local_kinds or kind == Kind.NOTIFY_FAILED
         return is_local or (severity == "critical" and kind in _LEASE_RISK_KINDS)
 
-    def _shared_id(self, kind: str) -> str:
+    def _shared_incident_id(self, kind: str) -> str:
         if kind in _NO_LEADER:
-            return digest(self._owner_id, kind, self._term())
+            return digest(self._owner_id, kind, self._get_term())
         return digest(self._owner_id, kind) if kind in _NO_TERM_KINDS else ""

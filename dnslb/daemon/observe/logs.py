@@ -48,14 +48,14 @@ def set_up_logging(
     May be called again on reload.
     """
     handler = logging.StreamHandler(stream or sys.stderr)
-    in_journal = is_journald_stream(handler.stream)
+    is_journald = is_journald_stream(handler.stream)
     formatter = (
-        _DaemonJsonFormatter(secrets) if as_json else _LineFormatter(secrets, not in_journal)
+        _DaemonJsonFormatter(secrets) if as_json else _LineFormatter(secrets, not is_journald)
     )
-    handler.setFormatter(JournaldFormatter(formatter) if in_journal else formatter)
-    root = logging.getLogger()
-    root.handlers[:] = [handler]
-    root.setLevel(logging.WARNING)
+    handler.setFormatter(JournaldFormatter(formatter) if is_journald else formatter)
+    root_logger = logging.getLogger()
+    root_logger.handlers[:] = [handler]
+    root_logger.setLevel(logging.WARNING)
     logging.getLogger("dnslb").setLevel(logging.DEBUG if debug else logging.INFO)
     for name in _NOISY_LOGGERS:
         logging.getLogger(name).setLevel(logging.WARNING)
@@ -67,7 +67,7 @@ def set_up_logging(
     logging.logThreads = logging.logProcesses = logging.logMultiprocessing = False
 
 
-def log_exchange(text: str) -> None:
+def log_http_dump(text: str) -> None:
     """Log an HTTP request or response for --dump-http, one record per line."""
     for line in text.splitlines():
         _http_log.info("%s", line)
@@ -91,22 +91,22 @@ def secret_file_of(secret: Secret | None) -> SecretFile | None:
     if secret is None or secret.file is None:
         return None
 
-    def renew() -> bool:
+    def refresh_secret() -> bool:
         if not secret.refresh_in_place():
             return False
         mask_secret(secret.reveal())
         return True
 
-    return SecretFile(secret.file, renew)
+    return SecretFile(secret.file, refresh_secret)
 
 
-class _Formatter(logging.Formatter):
+class _MaskingFormatter(logging.Formatter):
     """The base of both log formats: masks secrets and keeps each value on one line."""
 
     def __init__(self, secrets: Iterable[Secret]) -> None:
         super().__init__()
-        texts = {secret.reveal() for secret in secrets}
-        maskable_texts = (text for text in texts if len(text) >= MASKED_LENGTH_MIN)
+        secret_values = {secret.reveal() for secret in secrets}
+        maskable_texts = (text for text in secret_values if len(text) >= MASKED_LENGTH_MIN)
         # Mask the longest secret first, since one may contain another.
         self._secrets_to_mask = sorted(maskable_texts, key=len, reverse=True)
 
@@ -131,13 +131,13 @@ class _Formatter(logging.Formatter):
             for key, value in fields.items()
         }
 
-    def _traceback(self, record: logging.LogRecord) -> list[str]:
+    def _traceback_lines(self, record: logging.LogRecord) -> list[str]:
         if not record.exc_info:
             return []
         return [self._sanitize(line) for line in self.formatException(record.exc_info).splitlines()]
 
 
-class _LineFormatter(_Formatter):
+class _LineFormatter(_MaskingFormatter):
     """Formats a record as text: ``2026-01-31T12:00:00.000Z warning the message key=value``.
 
     Text that could be mistaken for one or more fields is quoted. The timestamp is only included if
@@ -149,40 +149,40 @@ class _LineFormatter(_Formatter):
         self._has_timestamps = has_timestamps
 
     def format(self, record: logging.LogRecord) -> str:
-        sentence = self._sanitize(record.getMessage())
-        if _FIELD_LIKE_PATTERN.search(sentence):
-            sentence = _quoted(sentence)
+        message = self._sanitize(record.getMessage())
+        if _FIELD_LIKE_PATTERN.search(message):
+            message = _json_quote(message)
         fields = "".join(f" {key}={_quote_if_needed(v)}" for key, v in self._fields(record).items())
-        timestamp = f"{_timestamp(record)} " if self._has_timestamps else ""
-        first_line = f"{timestamp}{record.levelname.lower()} {sentence}{fields}"
-        return "\n    ".join([first_line, *self._traceback(record)])
+        timestamp = f"{_format_timestamp(record)} " if self._has_timestamps else ""
+        first_line = f"{timestamp}{record.levelname.lower()} {message}{fields}"
+        return "\n    ".join([first_line, *self._traceback_lines(record)])
 
 
 def _quote_if_needed(value: object) -> object:
-    return _quoted(value) if isinstance(value, str) and _NEEDS_QUOTING.search(value) else value
+    return _json_quote(value) if isinstance(value, str) and _NEEDS_QUOTING.search(value) else value
 
 
-def _quoted(text: str) -> str:
+def _json_quote(text: str) -> str:
     return json.dumps(text, ensure_ascii=False)
 
 
-class _DaemonJsonFormatter(_Formatter):
+class _DaemonJsonFormatter(_MaskingFormatter):
     """Formats a record as one line of JSON, with the Go programs' keys plus ``logger``."""
 
     def format(self, record: logging.LogRecord) -> str:
         entry: dict[str, object] = {
-            "time": _timestamp(record),
+            "time": _format_timestamp(record),
             "level": record.levelname.lower(),
             "msg": self._sanitize(record.getMessage()),
             "logger": record.name,
         }
         if fields := self._fields(record):
             entry["fields"] = fields
-        if traceback := self._traceback(record):
+        if traceback := self._traceback_lines(record):
             entry["traceback"] = traceback
         return json.dumps(entry, ensure_ascii=False, default=str)
 
 
-def _timestamp(record: logging.LogRecord) -> str:
+def _format_timestamp(record: logging.LogRecord) -> str:
     created_at = datetime.fromtimestamp(record.created, UTC)
     return created_at.isoformat(timespec="milliseconds").replace("+00:00", "Z")

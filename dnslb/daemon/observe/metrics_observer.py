@@ -26,22 +26,22 @@ class MetricsObserver:
             case WriteEnded(outcome) if isinstance(outcome.result, WriteReceipt):
                 self._counters.dns_sync_ms.observe(outcome.took_s * 1000)
             case PublicationChecked(report):
-                for expected, elapsed_s in report.seen:
-                    if expected.plan_id is not None:
+                for expectation, elapsed_s in report.seen:
+                    if expectation.plan_id is not None:
                         self._counters.applied_to_published_s.observe(elapsed_s)
             case LoopStalled(stalled_s):
-                self._counters.count_stall(stalled_s)
+                self._counters.record_stall(stalled_s)
             case _:
                 pass
 
     def record_status(self, status: Status) -> None:
-        writes = [] if status.changes is self._changes else [*self._newly_applied(status.changes)]
+        writes = [] if status.changes is self._changes else [*self._collect_applied(status.changes)]
         for change in writes:
             if change.decided_to_applied_s is not None:
                 self._counters.decided_to_applied_s.observe(change.decided_to_applied_s)
-        self._counters.endpoints.put(status.loadbalancers, writes, status.at.mono)
+        self._counters.endpoint_tracker.enqueue(status.loadbalancers, writes, status.at.mono)
 
-    def _newly_applied(self, changes: tuple[ChangeView, ...]) -> Iterator[ChangeView]:
+    def _collect_applied(self, changes: tuple[ChangeView, ...]) -> Iterator[ChangeView]:
         """Yield the DNS changes that have been applied since the previous status."""
         self._changes = changes
         old_keys, self._applied_keys = self._applied_keys, set[tuple[str, float]]()

@@ -47,26 +47,26 @@ class EpochCheckingFence:
     """A `dnslb.ports.Fence` wrapper that checks the epoch and writer of a zone's ownership marker
     before replacing it.
 
-    With ``new_epoch`` (--raft-new-epoch), zones of another epoch may be taken over. Each zone is
-    taken over only once per process, so that two clusters with that flag do not take it from each
-    other forever.
+    With ``force_new_epoch`` (--raft-new-epoch), zones of another epoch may be taken over. Each zone
+    is taken over only once per process, so that two clusters with that flag do not take it from
+    each other forever.
 
-    ``alone_since`` returns the term after which only this process can have been leader, or None if
-    there are other voters.
+    ``sole_voter_since`` returns the term after which only this process can have been leader, or
+    None if there are other voters.
     """
 
     def __init__(
         self,
         fence: Fence,
-        memory: MarkerHistory,
+        marker_history: MarkerHistory,
         *,
-        new_epoch: bool,
-        alone_since: Callable[[], int | None] = lambda: None,
+        force_new_epoch: bool,
+        sole_voter_since: Callable[[], int | None] = lambda: None,
     ) -> None:
         self._fence = fence
-        self._marker_history = memory
-        self._new_epoch = new_epoch
-        self._sole_voter_since = alone_since
+        self._marker_history = marker_history
+        self._force_new_epoch = force_new_epoch
+        self._sole_voter_since = sole_voter_since
         self._checked_zones: set[str] = set()
 
     async def read(self, zone: str) -> FencingToken | None:
@@ -75,13 +75,13 @@ class EpochCheckingFence:
     async def take(
         self, zone: str, token: FencingToken, takeover: Takeover = Takeover()
     ) -> tuple[str, ...]:
-        if self._new_epoch and zone not in self._checked_zones:
+        if self._force_new_epoch and zone not in self._checked_zones:
             await self._raise_epoch_above_marker(zone, await self._fence.read(zone), token)
         elif not self._marker_history.knows_marker(zone):
-            self._check(zone, await self._fence.read(zone), token)
+            self._check_epoch(zone, await self._fence.read(zone), token)
         elif (since_term := self._sole_voter_since()) is not None:
             _check_clone(zone, await self._fence.read(zone), token, since_term)
-        listed = await self._fence.take(zone, token, takeover)
+        listed_names = await self._fence.take(zone, token, takeover)
         self._checked_zones.add(zone)
         try:
             await self._marker_history.record_marker(zone)
@@ -91,7 +91,7 @@ class EpochCheckingFence:
                 "marker, but could not record the claim in the cluster state, and will retry: "
                 f"{error}"
             ) from error
-        return listed
+        return listed_names
 
     async def _raise_epoch_above_marker(
         self, zone: str, marker: FencingToken | None, token: FencingToken
@@ -110,7 +110,7 @@ class EpochCheckingFence:
             f"(epoch {marker.epoch}; this cluster has epoch {token.epoch}): {reason}"
         )
 
-    def _check(self, zone: str, marker: FencingToken | None, token: FencingToken) -> None:
+    def _check_epoch(self, zone: str, marker: FencingToken | None, token: FencingToken) -> None:
         if marker is None or marker.owner_id != token.owner_id:
             return
         if marker.epoch in (token.epoch, UNOWNED_EPOCH):
@@ -166,16 +166,16 @@ async def newest_epoch(bundle: ProviderBundle | None, owner_id: str, names: Iter
     if bundle is None or bundle.fence is None:
         return 0
     fence, pending_names = bundle.fence, iter(names)
-    zones, epochs = set[str](), [0]
+    seen_zones, epochs = set[str](), [0]
 
     async def read_markers() -> None:
         for name in pending_names:
             await trio.lowlevel.checkpoint()
             with suppress(ProviderError):  # The zone's worker will hit the error and report it.
                 zone = await bundle.provider.find_zone(name)
-                if zone is None or zone in zones:
+                if zone is None or zone in seen_zones:
                     continue
-                zones.add(zone)
+                seen_zones.add(zone)
                 token = await fence.read(zone)
                 if token is not None and token.owner_id == owner_id:
                     epochs.append(token.epoch)

@@ -27,7 +27,7 @@ class ProviderBundle:
     provider: Provider
     fence: Fence | None = None
     """Manages the zones' ownership markers; None if the provider keeps none."""
-    unwrapped: object = None
+    raw_provider: object = None
     """The provider without its name mapping, which has the `features` and takes plain names."""
     is_watched: bool = False
     """Whether external changes are detected within seconds rather than minutes."""
@@ -39,16 +39,16 @@ class ProviderBundle:
     @property
     def find_concurrency(self) -> int:
         """The maximum number of concurrent zone lookups. Those in files are batched."""
-        return 200 if isinstance(self.unwrapped, features.ZoneFiles) else 8
+        return 200 if isinstance(self.raw_provider, features.ZoneFiles) else 8
 
     async def rehearse(self, zone: str, names: Collection[str]) -> str:
-        if isinstance(self.unwrapped, features.PermissionCheck):
-            return await self.unwrapped.rehearse(plain_name(zone), [*map(plain_name, names)])
+        if isinstance(self.raw_provider, features.PermissionCheck):
+            return await self.raw_provider.rehearse(plain_name(zone), [*map(plain_name, names)])
         return ""
 
     async def caveat(self, zone: str) -> Caveat | None:
-        if isinstance(self.unwrapped, features.Caveats):
-            return await self.unwrapped.caveat(plain_name(zone))
+        if isinstance(self.raw_provider, features.Caveats):
+            return await self.raw_provider.caveat(plain_name(zone))
         return None
 
     async def review(self, plan: Plan) -> Rollback | None:
@@ -56,14 +56,14 @@ class ProviderBundle:
         return await provider.review(plan) if isinstance(provider, features.Rollbacks) else None
 
     def is_transferred(self, zone: str) -> bool:
-        if isinstance(self.unwrapped, features.ZoneTransfers):
-            return self.unwrapped.is_transferred(plain_name(zone))
-        return isinstance(self.unwrapped, features.ZoneFiles | features.DynamicUpdates)
+        if isinstance(self.raw_provider, features.ZoneTransfers):
+            return self.raw_provider.is_transferred(plain_name(zone))
+        return isinstance(self.raw_provider, features.ZoneFiles | features.DynamicUpdates)
 
     def configure(self, loadbalancers: Iterable[LoadBalancer]) -> None:
-        if isinstance(self.unwrapped, features.LoadBalancers):
-            self.unwrapped.configure(loadbalancers)
+        if isinstance(self.raw_provider, features.LoadBalancers):
+            self.raw_provider.configure(loadbalancers)
 
     async def aclose(self) -> None:
-        if isinstance(self.unwrapped, features.Closable):
-            await self.unwrapped.aclose()
+        if isinstance(self.raw_provider, features.Closable):
+            await self.raw_provider.aclose()

@@ -76,7 +76,7 @@ def with_name_mapping(bundle: ProviderBundle, provider: str) -> ProviderBundle:
     """
     requests = _InFlightRequests(provider)
     mapped_provider = _Provider(bundle, requests)
-    fence = bundle.fence and _Fence(bundle.fence, requests)
+    fence = bundle.fence and _NameMappingFence(bundle.fence, requests)
     return replace(bundle, provider=mapped_provider, fence=fence, drain_requests=requests.drain)
 
 
@@ -98,13 +98,13 @@ def _rrset(rrset: RRset, rename: NameMapper) -> RRset:
     return replace(rrset, key=_key(rrset.key, rename))
 
 
-def _change(change: Change, rename: NameMapper) -> Change:
-    before, after = (rrset and _rrset(rrset, rename) for rrset in (change.before, change.after))
-    return replace(change, key=_key(change.key, rename), before=before, after=after)
+def _map_change(change: Change, rename: NameMapper) -> Change:
+    old_rr, new_rr = (rrset and _rrset(rrset, rename) for rrset in (change.before, change.after))
+    return replace(change, key=_key(change.key, rename), before=old_rr, after=new_rr)
 
 
 def _plan(plan: Plan, rename: NameMapper) -> Plan:
-    changes = tuple(_change(change, rename) for change in plan.changes)
+    changes = tuple(_map_change(change, rename) for change in plan.changes)
     return replace(plan, zone=rename(plan.zone), changes=changes)
 
 
@@ -136,20 +136,20 @@ class _Provider:
         with self._requests.track_request():
             if not provider_in(zone):
                 return await self._provider.read(zone, names, scan=scan, configured=configured)
-            plain, qualify = frozenset(map(plain_name, names)), _qualifier_for(zone)
+            fqdns, qualify = frozenset(map(plain_name, names)), _qualifier_for(zone)
             keys = frozenset(_key(key, plain_name) for key in configured)
-            result = await self._provider.read(plain_name(zone), plain, scan=scan, configured=keys)
+            reading = await self._provider.read(plain_name(zone), fqdns, scan=scan, configured=keys)
         return replace(
-            result,
+            reading,
             zone=zone,
             names=names,
-            rrsets={_key(key, qualify): _rrset(r, qualify) for key, r in result.rrsets.items()},
-            cnames={qualify(name): target for name, target in result.cnames.items()},
-            hidden=frozenset(map(qualify, result.hidden)),
-            proxied=frozenset(map(qualify, result.proxied)),
-            attributes={_key(key, qualify): value for key, value in result.attributes.items()},
-            blockers={_key(key, qualify): blocker for key, blocker in result.blockers.items()},
-            wildcards={qualify(name): wildcard for name, wildcard in result.wildcards.items()},
+            rrsets={_key(key, qualify): _rrset(r, qualify) for key, r in reading.rrsets.items()},
+            cnames={qualify(name): target for name, target in reading.cnames.items()},
+            hidden=frozenset(map(qualify, reading.hidden)),
+            proxied=frozenset(map(qualify, reading.proxied)),
+            attributes={_key(key, qualify): value for key, value in reading.attributes.items()},
+            blockers={_key(key, qualify): blocker for key, blocker in reading.blockers.items()},
+            wildcards={qualify(name): wildcard for name, wildcard in reading.wildcards.items()},
         )
 
     async def prepare(self, plan: Plan, token: FencingToken) -> PreparedWrite:
@@ -157,7 +157,7 @@ class _Provider:
         with ExitStack() as request:
             request.enter_context(self._requests.track_request())
             write = await self._provider.prepare(plain_plan, token)
-            return _Write(write, _qualifier_for(plan.zone), request.pop_all())
+            return _NameMappingWrite(write, _qualifier_for(plan.zone), request.pop_all())
 
     async def review(self, plan: Plan) -> Rollback | None:
         with self._requests.track_request(is_new=False):
@@ -165,7 +165,7 @@ class _Provider:
         return result and replace(result, undo=_plan(result.undo, _qualifier_for(plan.zone)))
 
 
-class _Write:
+class _NameMappingWrite:
     """A `dnslb.ports.PreparedWrite` that restores the provider-qualified names in its receipt."""
 
     def __init__(self, write: PreparedWrite, qualify: NameMapper, request: ExitStack) -> None:
@@ -196,7 +196,7 @@ class _Write:
             await self._write.aclose()
 
 
-class _Fence:
+class _NameMappingFence:
     """A `dnslb.ports.Fence` that translates between provider-qualified and plain names."""
 
     def __init__(self, fence: Fence, requests: _InFlightRequests) -> None:
@@ -229,8 +229,8 @@ class DuplicateZoneFence:
     provider that finds our own marker on its first read of a zone does not write that zone.
 
     ``zone_locks`` has one lock per plain zone name, shared by all providers. ``is_shared`` returns
-    whether several providers host a zone. ``is_separate`` caches the results of the first reads at
-    this server, by plain zone name; it survives a reload that removes the provider.
+    whether several providers host a zone. ``is_separate_by_zone`` caches the results of the first
+    reads at this server, by plain zone name; it survives a reload that removes the provider.
     """
 
     def __init__(
@@ -238,12 +238,12 @@ class DuplicateZoneFence:
         fence: Fence,
         zone_locks: defaultdict[str, trio.Lock],
         is_shared: Callable[[str], bool],
-        is_separate: dict[str, bool],
+        is_separate_by_zone: dict[str, bool],
     ) -> None:
         self._fence = fence
         self._zone_locks = zone_locks
         self._is_shared = is_shared
-        self._is_separate = is_separate
+        self._is_separate_by_zone = is_separate_by_zone
 
     async def read(self, zone: str) -> FencingToken | None:
         return await self._fence.read(zone)
@@ -252,13 +252,13 @@ class DuplicateZoneFence:
         self, zone: str, token: FencingToken, takeover: Takeover = Takeover()
     ) -> tuple[str, ...]:
         plain_zone = plain_name(zone)
-        if self._is_separate.get(plain_zone) or not self._is_shared(zone):
-            self._is_separate.setdefault(plain_zone, True)
+        if self._is_separate_by_zone.get(plain_zone) or not self._is_shared(zone):
+            self._is_separate_by_zone.setdefault(plain_zone, True)
             return await self._fence.take(zone, token, takeover)
         async with self._zone_locks[plain_zone]:
-            if plain_zone not in self._is_separate:
-                self._is_separate[plain_zone] = await self._fence.read(zone) != token
-            if not self._is_separate[plain_zone]:
+            if plain_zone not in self._is_separate_by_zone:
+                self._is_separate_by_zone[plain_zone] = await self._fence.read(zone) != token
+            if not self._is_separate_by_zone[plain_zone]:
                 raise ProviderRefusal(
                     f"dnslb will not write to {plain_zone} through this provider: the zone already "
                     "has this instance's ownership marker, so two configured providers "
@@ -302,19 +302,19 @@ class NameMappingVerifier:
 def _qualify_report(report: VerificationReport, zone: str) -> VerificationReport:
     qualify = _qualifier_for(zone)
 
-    def expected(entry: ExpectedRRset) -> ExpectedRRset:
+    def qualify_entry(entry: ExpectedRRset) -> ExpectedRRset:
         return entry._replace(
             key=_key(entry.key, qualify), rrset=entry.rrset and _rrset(entry.rrset, qualify)
         )
 
-    def shown(key: str) -> str:
-        name, _, rtype = key.partition(" ")
+    def map_key(key_text: str) -> str:
+        name, _, rtype = key_text.partition(" ")
         return f"{qualify(name)} {rtype}"
 
     return replace(
         report,
         zone=zone,
-        seen=tuple(entry._replace(expected=expected(entry.expected)) for entry in report.seen),
-        lagging=tuple(replace(lag, names=tuple(map(shown, lag.names))) for lag in report.lagging),
+        seen=tuple(entry._replace(expected=qualify_entry(entry.expected)) for entry in report.seen),
+        lagging=tuple(replace(lag, names=tuple(map(map_key, lag.names))) for lag in report.lagging),
         answered=tuple((_key(key, qualify), values) for key, values in report.answered),
     )

@@ -38,29 +38,27 @@ class StatusPublishedRecords:
 
     def records(self, name: str) -> tuple[str, dict[RRsetKey, tuple[str, ...]]] | None:
         status = self._status.value
-        view = status.loadbalancers.get(
-            qualify_if_known(name, self._provider, status.loadbalancers)
-        )
-        zone = None if view is None else status.zones.get(view.zone or "")
-        if view is None or zone is None or not self._is_leader() or zone.provider != self._provider:
+        lb = status.loadbalancers.get(qualify_if_known(name, self._provider, status.loadbalancers))
+        zone = None if lb is None else status.zones.get(lb.zone or "")
+        if lb is None or zone is None or not self._is_leader() or zone.provider != self._provider:
             return None
         # Skip verification while a write is in flight, unless the zone's writes are failing. Failed
         # writes change nothing, so the published records can still be verified.
         is_changing = zone.in_flight and not zone.error
-        if view.unserved or is_changing or not zone.is_answered or view.name in zone.proxied:
+        if lb.is_unserved or is_changing or not zone.is_answered or lb.name in zone.proxied_lbs:
             return None
         records: dict[RRsetKey, tuple[str, ...]] = {}
-        for address in view.published or ():
+        for address in lb.published or ():
             key = RRsetKey(name, rtype_of(address))
             records[key] = (*records.get(key, ()), address)
         # A name without any record is left out, because a wildcard may answer for it.
-        for address in view.watched_ips if records else ():
+        for address in lb.watched_ips if records else ():
             records.setdefault(RRsetKey(name, rtype_of(address)), ())
         return plain_name(zone.name), records
 
     def watched_names(self) -> list[str]:
         views = self._status.value.loadbalancers.values() if self._is_leader() else ()
-        return list(dict.fromkeys(plain_name(view.name) for view in views if view.watched_ips))
+        return list(dict.fromkeys(plain_name(lb.name) for lb in views if lb.watched_ips))
 
     def withdrawn_as_down(self) -> dict[str, set[str]]:
         by_name: dict[str, set[str]] = {}

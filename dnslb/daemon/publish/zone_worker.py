@@ -87,7 +87,7 @@ class WriteGate:
         clock: Clock,
         *,
         closed_reason: str | None = None,
-        pauses: Callable[[], Mapping[str, Pause]] = dict,
+        get_pauses: Callable[[], Mapping[str, Pause]] = dict,
         provider_of: Callable[[str], str] = lambda zone: "",
     ) -> None:
         self._clock = clock
@@ -99,7 +99,7 @@ class WriteGate:
         # Why all writes are blocked regardless of the lease (dry run, shutdown), or None.
         self.closed_reason = closed_reason
         # Returns the active pauses, by scope.
-        self._pauses = pauses
+        self._get_pauses = get_pauses
         # Returns the name of the provider that hosts a zone.
         self._provider_of = provider_of
 
@@ -121,11 +121,11 @@ class WriteGate:
         other lease.
         """
         self._lease = lease
-        for scope, write in self._writes_in_flight.items():
+        for cancel_scope, write in self._writes_in_flight.items():
             if lease is None or lease.token != write.token:
-                scope.cancel()
+                cancel_scope.cancel()
             else:
-                scope.deadline = min(write.deadline_mono, self._lease_end_mono(lease))
+                cancel_scope.deadline = min(write.deadline_mono, self._lease_end_mono(lease))
 
     def refusal_reason(self, plan: Plan, token: FencingToken | None = None) -> str | None:
         """Return why this plan must not be sent now, or None if it may be.
@@ -160,7 +160,7 @@ class WriteGate:
         return None
 
     def _pause_reason(self, plan: Plan) -> str | None:
-        if not (pauses := self._pauses()):
+        if not (pauses := self._get_pauses()):
             return None
         names = (change.key.name for change in plan.changes)
         for scope in covering_scopes(self._provider_of(plan.zone), plan.zone, *names):
@@ -168,26 +168,26 @@ class WriteGate:
                 return f'not sent: paused by {pause.by} (reason "{pause.reason}")'
         return None
 
-    def write_scope(self, token: FencingToken, limit_s: float) -> WriteScope:
+    def write_scope(self, token: FencingToken, timeout_s: float) -> WriteScope:
         """Return the cancel scope in which to send a write.
 
-        The scope is cancelled when ``limit_s`` seconds have passed, when the lease is about to
+        The scope is cancelled when ``timeout_s`` seconds have passed, when the lease is about to
         expire, or when the lease is lost. Enter it right after `refusal_reason` has returned None,
         and send immediately.
         """
         lease = self._lease
         assert lease is not None
-        limit_mono = self._clock.now().mono + limit_s
-        scope = trio.CancelScope(deadline=min(limit_mono, self._lease_end_mono(lease)))
-        return WriteScope(self, scope, token, limit_mono)
+        deadline_mono = self._clock.now().mono + timeout_s
+        cancel_scope = trio.CancelScope(deadline=min(deadline_mono, self._lease_end_mono(lease)))
+        return WriteScope(self, cancel_scope, token, deadline_mono)
 
     def _register_write(self, write: WriteScope) -> None:
-        self._writes_in_flight[write.scope] = write
+        self._writes_in_flight[write.cancel_scope] = write
         if self._idle_event.is_set():
             self._idle_event = trio.Event()
 
     def _unregister_write(self, write: WriteScope) -> None:
-        del self._writes_in_flight[write.scope]
+        del self._writes_in_flight[write.cancel_scope]
         if not self._writes_in_flight:
             self._idle_event.set()
 
@@ -210,8 +210,8 @@ class WriteGate:
 
     def cancel_all(self) -> None:
         """Cancel all writes in progress. Each zone is left in either its old or its new state."""
-        for scope in self._writes_in_flight:
-            scope.cancel()
+        for cancel_scope in self._writes_in_flight:
+            cancel_scope.cancel()
 
 
 @dataclass(frozen=True, slots=True)
@@ -219,22 +219,22 @@ class WriteScope:
     """A context manager that registers one write with the gate and acts as its cancel scope."""
 
     gate: WriteGate
-    scope: trio.CancelScope
+    cancel_scope: trio.CancelScope
     token: FencingToken
     deadline_mono: float
 
     def __enter__(self) -> trio.CancelScope:
         self.gate._register_write(self)
-        return self.scope.__enter__()
+        return self.cancel_scope.__enter__()
 
     def __exit__(
         self,
-        kind: type[BaseException] | None,
+        error_type: type[BaseException] | None,
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> bool:
         self.gate._unregister_write(self)
-        return bool(self.scope.__exit__(kind, error, traceback))
+        return bool(self.cancel_scope.__exit__(error_type, error, traceback))
 
 
 READ_TIMEOUT_S = 60.0
@@ -258,7 +258,7 @@ Jitter = Callable[[], float]
 ConfirmLease = Callable[[Plan], Awaitable[str | None]]
 FindRollback = Callable[[Plan], Awaitable[Rollback | None]]
 
-_KINDS: tuple[tuple[type[ProviderError], FailureKind], ...] = (
+_ERROR_KINDS: tuple[tuple[type[ProviderError], FailureKind], ...] = (
     (ProviderTemporary, "temporary"),
     (ProviderRefusal, "refused"),
     (ProviderConflict, "conflict"),
@@ -317,7 +317,7 @@ class WorkerContext:
         return limit_s + (0 if self.provider.capabilities.calls_per_s is None else QUEUE_WAIT_S_MAX)
 
     def failure(self, error: ProviderError) -> Failure:
-        kind: FailureKind = next((k for t, k in _KINDS if isinstance(error, t)), "temporary")
+        kind: FailureKind = next((k for t, k in _ERROR_KINDS if isinstance(error, t)), "temporary")
         retry_after_s = error.retry_after_s if isinstance(error, ProviderTemporary) else None
         refused_s_max = self.provider.capabilities.refused_s_max
         args = (kind, str(error), retry_after_s, self.jitter(), refused_s_max, error.silent_server)
@@ -339,7 +339,7 @@ class ZoneWorker:
         self._jobs: deque[Job] = deque()
         self._wakeup = trio.Event()
         self._is_cancelled = False
-        self._names: tuple[str, ...] = ()
+        self._marker_names: tuple[str, ...] = ()
         self._current_job: Job | None = None
         self._is_expedited = False
         self._turn = Turn(context.queue)
@@ -349,11 +349,11 @@ class ZoneWorker:
         self._jobs.append(request)
         self._on_jobs_changed()
 
-    def take_fence_nowait(self, token: FencingToken, names: tuple[str, ...] = ()) -> None:
-        """Queue a job that writes ``token`` and the list of ``names`` into the zone's ownership
+    def take_fence_nowait(self, token: FencingToken, marker_names: tuple[str, ...] = ()) -> None:
+        """Queue a job that writes ``token`` and the list of ``marker_names`` into the zone's ownership
         marker.
         """
-        self._names = names
+        self._marker_names = marker_names
         self._jobs.append(token)
         self._on_jobs_changed()
 
@@ -404,7 +404,7 @@ class ZoneWorker:
         )
         self._wakeup.set()
 
-    def _drop_outdated(self, outcome: WriteOutcome) -> None:
+    def _drop_outdated_plan(self, outcome: WriteOutcome) -> None:
         """Drop the queued plan if it has a change that was just overwritten or refused.
 
         Sending it would only waste provider calls. The controller makes a new plan.
@@ -413,7 +413,7 @@ class ZoneWorker:
             return
         after, result = {c.key: c.after for c in outcome.plan.changes}, outcome.result
         if isinstance(result, WriteReceipt):
-            if any(item.before != after.get(item.key, item.before) for item in queued_plan.changes):
+            if any(c.before != after.get(c.key, c.before) for c in queued_plan.changes):
                 self._drop_queued_plan(
                     "not sent: another write changed the records first, so this update will be "
                     "planned again"
@@ -443,8 +443,8 @@ class ZoneWorker:
         if isinstance(job, Plan):
             outcome = await self._write(job)
             self._context.post_event(WriteEnded(outcome))
-            for part in outcome.parts():
-                self._drop_outdated(part)
+            for partial_outcome in outcome.split_by_result():
+                self._drop_outdated_plan(partial_outcome)
         elif isinstance(job, ReadZone):
             await self._read(job)
         elif isinstance(job, ReadMarker):
@@ -465,17 +465,17 @@ class ZoneWorker:
         if (refusal := context.gate.token_refusal(token)) is not None:
             return MarkerClaimEnded(zone, token, Failure("gated", refusal, jitter=context.jitter()))
         lease = context.gate.lease
-        takeover = Takeover(runs=None if lease is None else lease.runs, names=self._names)
+        takeover = Takeover(runs=None if lease is None else lease.runs, names=self._marker_names)
         try:
             with context.gate.write_scope(token, context.timeout_with_queueing_s(FENCE_S_MAX)):
-                listed = await context.fence.take(zone, token, takeover)
-                return MarkerClaimEnded(zone, token, names=listed)
+                marker_names = await context.fence.take(zone, token, takeover)
+                return MarkerClaimEnded(zone, token, names=marker_names)
         except ProviderError as error:
             return MarkerClaimEnded(zone, token, context.failure(error))
-        sentence = (
+        message = (
             "claiming the ownership marker was interrupted, so it may or may not have been written"
         )
-        return MarkerClaimEnded(zone, token, Failure("unknown", sentence, jitter=context.jitter()))
+        return MarkerClaimEnded(zone, token, Failure("unknown", message, jitter=context.jitter()))
 
     async def _read_marker(self) -> MarkerRead:
         context = self._context
@@ -485,8 +485,8 @@ class ZoneWorker:
                 return MarkerRead(self._zone, await context.fence.read(self._zone))
             except ProviderError as error:
                 return MarkerRead(self._zone, None, context.failure(error))
-        sentence = f"reading the ownership marker took longer than {READ_TIMEOUT_S:g} s"
-        return MarkerRead(self._zone, None, Failure("temporary", sentence, jitter=context.jitter()))
+        message = f"reading the ownership marker took longer than {READ_TIMEOUT_S:g} s"
+        return MarkerRead(self._zone, None, Failure("temporary", message, jitter=context.jitter()))
 
     # ------------------------------------------------------------------------------- reading
 
@@ -501,8 +501,8 @@ class ZoneWorker:
             except ProviderError as error:
                 result = context.failure(error)
         if result is None:
-            sentence = f"reading the zone took longer than {READ_TIMEOUT_S:g} s"
-            result = Failure("temporary", sentence, jitter=context.jitter())
+            message = f"reading the zone took longer than {READ_TIMEOUT_S:g} s"
+            result = Failure("temporary", message, jitter=context.jitter())
         context.post_event(ZoneRead(ReadOutcome(self._zone, result)))
 
     # ------------------------------------------------------------------------------- writing
@@ -514,14 +514,14 @@ class ZoneWorker:
         receipts: list[WriteReceipt] = []
         failures: dict[RRsetKey, Failure] = {}
         for batch in _split_into_batches(plan, context.provider.capabilities.batch_max):
-            is_long = context.clock.now().mono - start_mono >= WRITE_TIME_SLICE_S
-            if failures or (receipts and (is_long or self._queued_plan is not None)):
+            is_time_slice_over = context.clock.now().mono - start_mono >= WRITE_TIME_SLICE_S
+            if failures or (receipts and (is_time_slice_over or self._queued_plan is not None)):
                 failures |= dict.fromkeys(sorted(batch.keys), _POSTPONED_FAILURE)
                 continue
             basis = receipts[-1].basis if receipts else None
-            part = batch if basis is None else replace(batch, basis=basis)
+            rebased_batch = batch if basis is None else replace(batch, basis=basis)
             try:
-                result = await self._write_part(part)
+                result = await self._write_batch(rebased_batch)
             except PartlyWritten as partial_write:
                 receipts += filter(None, [partial_write.receipt])
                 for key, error in partial_write.rrset_errors.items():
@@ -529,9 +529,9 @@ class ZoneWorker:
                     failures[key] = failure or _POSTPONED_FAILURE
                 continue
             if isinstance(result, WriteReceipt):
-                result = await self._roll_back_rejected(part, result)
+                result = await self._roll_back_rejected(rebased_batch, result)
             if isinstance(result, Failure):
-                failures = dict.fromkeys(sorted(part.keys), result)
+                failures = dict.fromkeys(sorted(rebased_batch.keys), result)
             else:
                 receipts.append(result)
         return _to_outcome(plan, receipts, failures, context.clock.now().mono - start_mono)
@@ -546,13 +546,13 @@ class ZoneWorker:
         if rollback is None:
             return receipt
         self._current_job, self._turn.is_displaced = None, False  # Nothing may displace a rollback.
-        undo_result = await self._write_part(rollback.undo)
-        sentence = rollback.sentence
+        undo_result = await self._write_batch(rollback.undo)
+        message = rollback.sentence
         if isinstance(undo_result, Failure):
-            sentence += f"; the rollback failed: {undo_result.sentence}"
-        return Failure("refused", sentence, jitter=self._context.jitter())
+            message += f"; the rollback failed: {undo_result.sentence}"
+        return Failure("refused", message, jitter=self._context.jitter())
 
-    async def _write_part(self, plan: Plan) -> WriteReceipt | Failure:
+    async def _write_batch(self, plan: Plan) -> WriteReceipt | Failure:
         context = self._context
         # Check the write gate before preparing the write, not only before sending it, so that a
         # blocked write wastes no provider calls.
@@ -573,8 +573,8 @@ class ZoneWorker:
             raise
         except ProviderError as error:
             return context.failure(error)
-        sentence = f"preparing the write took longer than {PREPARE_TIMEOUT_S:g} s"
-        return Failure("temporary", sentence, jitter=context.jitter())
+        message = f"preparing the write took longer than {PREPARE_TIMEOUT_S:g} s"
+        return Failure("temporary", message, jitter=context.jitter())
 
     def _refusal(self, plan: Plan, token: FencingToken | None = None) -> str | None:
         if self._is_cancelled:
@@ -584,12 +584,12 @@ class ZoneWorker:
         return self._context.gate.refusal_reason(plan, token)
 
     async def _send(
-        self, plan: Plan, token: FencingToken, prepared_write: PreparedWrite, took_s: float
+        self, plan: Plan, token: FencingToken, prepared_write: PreparedWrite, prepare_time_s: float
     ) -> WriteReceipt | Failure:
         context = self._context
         try:
             refusal = self._refusal(plan, token)
-            if took_s > PREPARE_TIMEOUT_S and self._queued_plan is not None:
+            if prepare_time_s > PREPARE_TIMEOUT_S and self._queued_plan is not None:
                 refusal = refusal or "not sent: replaced by a newer plan while it was queued"
             if refusal is not None:
                 return Failure("gated", refusal, jitter=context.jitter())
@@ -598,20 +598,20 @@ class ZoneWorker:
                 receipt = await prepared_write.send()
             if receipt is not None:
                 return receipt
-            sentence = "the write was interrupted; its outcome is unknown"
-            return Failure("unknown", sentence, jitter=context.jitter())
+            message = "the write was interrupted; its outcome is unknown"
+            return Failure("unknown", message, jitter=context.jitter())
         finally:
             with trio.move_on_after(CLOSE_S_MAX, shield=True):
                 await prepared_write.aclose()
 
 
-def _preempts(queued_plan: Plan, running: Plan) -> bool:
+def _preempts(queued_plan: Plan, active_plan: Plan) -> bool:
     """Return whether a write should end after its current call, because a failover is waiting.
 
     A failover that is still partly due continues, or flapping servers could keep restarting it.
     """
-    common_keys = running.keys & queued_plan.keys
-    is_still_due = bool(common_keys) if running.is_failover else common_keys == running.keys
+    common_keys = active_plan.keys & queued_plan.keys
+    is_still_due = bool(common_keys) if active_plan.is_failover else common_keys == active_plan.keys
     return queued_plan.is_failover and not is_still_due
 
 
@@ -620,24 +620,24 @@ def _split_into_batches(plan: Plan, batch_max: int) -> list[Plan]:
         return [plan]
     # A deletion follows the other changes of its name, so that a name that moves between IPv4 and
     # IPv6 is not empty between two batches.
-    last = {change.key.name: index for index, change in enumerate(plan.changes)}
-    changes = tuple(sorted(plan.changes, key=lambda c: (last[c.key.name], c.after is None)))
-    starts = range(0, len(changes), batch_max)
-    return [replace(plan, changes=changes[start : start + batch_max]) for start in starts]
+    last_indexes = {change.key.name: index for index, change in enumerate(plan.changes)}
+    changes = tuple(sorted(plan.changes, key=lambda c: (last_indexes[c.key.name], c.after is None)))
+    batch_offsets = range(0, len(changes), batch_max)
+    return [replace(plan, changes=changes[start : start + batch_max]) for start in batch_offsets]
 
 
 def _to_outcome(
-    plan: Plan, done: list[WriteReceipt], failed: Mapping[RRsetKey, Failure], took_s: float
+    plan: Plan, acks: list[WriteReceipt], errors: Mapping[RRsetKey, Failure], duration_s: float
 ) -> WriteOutcome:
     # A deletion waits for its name's other changes, so they fail, and back off, as one.
-    deleted = {change.key.name for change in plan.changes if change.after is None}
-    shared = {k.name: f for k, f in failed.items() if k.name in deleted and f.kind != "gated"}
+    names = {change.key.name for change in plan.changes if change.after is None}
+    name_errors = {k.name: f for k, f in errors.items() if k.name in names and f.kind != "gated"}
     groups: dict[Failure, list[RRsetKey]] = {}
-    for key, failure in failed.items():
-        groups.setdefault(shared.get(key.name, failure), []).append(key)
-    result = _merge_receipts(done) if done else min(groups, key=lambda item: item.kind == "gated")
+    for key, failure in errors.items():
+        groups.setdefault(name_errors.get(key.name, failure), []).append(key)
+    result = _merge_receipts(acks) if acks else min(groups, key=lambda f: f.kind == "gated")
     failures = tuple((cause, tuple(keys)) for cause, keys in groups.items() if cause is not result)
-    return WriteOutcome(plan, result, took_s, failures)
+    return WriteOutcome(plan, result, duration_s, failures)
 
 
 def _merge_receipts(receipts: list[WriteReceipt]) -> WriteReceipt:
@@ -661,11 +661,11 @@ class ZoneFinder:
 
     def __init__(self, context: WorkerContext) -> None:
         self._context = context
-        self._names: deque[str] = deque()
+        self._pending_names: deque[str] = deque()
         self._wakeup = trio.Event()
 
     def find_zones_nowait(self, names: Iterable[str]) -> None:
-        self._names.extend(names)
+        self._pending_names.extend(names)
         self._wakeup.set()
 
     async def run(self) -> None:
@@ -677,12 +677,12 @@ class ZoneFinder:
     async def _run_worker(self) -> None:
         turn = Turn(self._context.queue)
         while True:
-            while not self._names:
+            while not self._pending_names:
                 turn.yield_until_mono = math.inf
                 if self._wakeup.is_set():
                     self._wakeup = trio.Event()
                 await self._wakeup.wait()
-            name = self._names.popleft()
+            name = self._pending_names.popleft()
             await turn.yield_to_failovers()
             self._context.post_event(ZoneLookupEnded(name, await self._find_zone(name)))
             # Yield explicitly: a cached lookup never does, and there can be thousands of names.
@@ -696,8 +696,8 @@ class ZoneFinder:
                 # Some providers ask for quick retries after a refusal. Ignore that for zone
                 # lookups, because there can be thousands of names and each is retried separately.
                 return replace(self._context.failure(error), refused_s_max=None)
-        sentence = f"finding the zone of {name} took longer than {LOOKUP_TIMEOUT_S:g} s"
-        return Failure("temporary", sentence, jitter=self._context.jitter())
+        message = f"finding the zone of {name} took longer than {LOOKUP_TIMEOUT_S:g} s"
+        return Failure("temporary", message, jitter=self._context.jitter())
 
 
 SERVER_SILENT = Kind.SERVER_SILENT
@@ -753,10 +753,10 @@ class ZoneChangeForwarder:
         problem, advice = str(error), "restore that server"
         if isinstance(error, ServerUnresponsive) and error.advice:
             problem, advice = error.problem, error.advice
-        sentence = f"DNS updates{provider_note} are not possible: {problem}"
-        step = f"{advice}; dnslb resumes updates automatically once the server responds"
+        message = f"DNS updates{provider_note} are not possible: {problem}"
+        next_step = f"{advice}; dnslb resumes updates automatically once the server responds"
         facts = AlertFacts(server=error.silent_server)
-        self._alerts.put("critical", SERVER_SILENT, DNS_SERVER, sentence, step, facts)
+        self._alerts.put("critical", SERVER_SILENT, DNS_SERVER, message, next_step, facts)
 
     def _end_back_off(self) -> None:
         """Retry the failing zones at once, because the DNS server is responding again.
@@ -772,7 +772,7 @@ class ZoneChangeForwarder:
 
 
 WRITE_S_MAX = 2.5
-CUT_OFF_S_MAX = 0.3
+CANCEL_WAIT_S_MAX = 0.3
 STORE_S_MAX = 0.7
 
 
@@ -788,7 +788,7 @@ async def finish_writes(gate: WriteGate) -> bool:
         return True
     log.warning("cancelling the write in progress; the zone will be read again")
     gate.cancel_all()
-    with trio.move_on_after(CUT_OFF_S_MAX):
+    with trio.move_on_after(CANCEL_WAIT_S_MAX):
         await gate.wait_idle()
     return False
 
@@ -797,13 +797,13 @@ class WriteDrain:
     """Drains DNS writes before a shutdown or leadership transfer.
 
     When `quiesce` returns, no write is in progress and none can start under that token (`safety.md`
-    1.5, 5.7). ``wait_quiet`` waits until the result of the last write has been stored. Implements
+    1.5, 5.7). ``wait_idle`` waits until the result of the last write has been stored. Implements
     `dnslb.election.interfaces.DnsWriters`.
     """
 
-    def __init__(self, gate: WriteGate, wait_quiet: Callable[[], Awaitable[None]]) -> None:
+    def __init__(self, gate: WriteGate, wait_idle: Callable[[], Awaitable[None]]) -> None:
         self._gate = gate
-        self._wait_idle = wait_quiet
+        self._wait_idle = wait_idle
 
     async def quiesce(self, token: FencingToken) -> None:
         self._gate.block_token(token)

@@ -48,27 +48,27 @@ def load_balancer_digests(lb: LoadBalancer) -> bytes:
     and one of its priority. Discovered endpoints are represented by their sources, since all
     members use the same discovery results.
     """
-    checks: dict[str, list[str]] = {}
+    ids_by_addr: dict[str, list[str]] = {}
     endpoints = _configured_endpoints(lb)
     for endpoint in endpoints:
-        checks.setdefault(endpoint.address, []).append(endpoint.monitor.id)
+        ids_by_addr.setdefault(endpoint.address, []).append(endpoint.monitor.id)
     options = (lb.visits.options_path,) if lb.visits.options_path else ()
     for server in lb.visits.servers:
-        checks[server.address] += options
+        ids_by_addr[server.address] += options
     priorities = {**dict.fromkeys(lb.policy.fallback, _FALLBACK_PRIORITY), **_priorities(endpoints)}
-    parts = {_digest(address, sorted(ids)) for address, ids in checks.items()}
-    parts |= {_digest(address, priority) for address, priority in priorities.items()}
+    digests = {_digest(address, sorted(check_ids)) for address, check_ids in ids_by_addr.items()}
+    digests |= {_digest(address, priority) for address, priority in priorities.items()}
     sources = (_digest(lb.sources),) if lb.sources else ()
     full_digest = _digest(
         lb.policy, sorted(endpoint.fingerprint() for endpoint in endpoints), *sources, *options
     )
-    return full_digest + b"".join(sorted(parts.union(sources)))
+    return full_digest + b"".join(sorted(digests.union(sources)))
 
 
 def _deletion_digests(settings: Settings) -> dict[str, bytes]:
     """Return the digest of each table's ``delete-after``, which its templates do not have."""
     tables = (table for table in settings.name_tables if table.delete_after_s)
-    return {table_key(lb): _digest(item.delete_after_s) for item in tables for lb in item.templates}
+    return {table_key(lb): _digest(t.delete_after_s) for t in tables for lb in t.templates}
 
 
 def _configured_endpoints(lb: LoadBalancer) -> tuple[Endpoint, ...]:
@@ -87,20 +87,20 @@ class _DigestComparison:
     ) -> None:
         step = _DIGEST_BYTES
         self._fingerprints = {digests[i : i + step] for i in range(step, len(digests), step)}
-        self._checks: dict[str, list[str]] = {}
+        self._monitor_ids_by_addr: dict[str, list[str]] = {}
         fallback = dict.fromkeys(lb.policy.fallback, _FALLBACK_PRIORITY)
         self._priorities = {**fallback, **_priorities((*_configured_endpoints(lb), *lb.found))}
         self._discovered_addresses = {endpoint.address for endpoint in lb.found}
         self._has_same_sources = bool(sources) and _digest(sources) in self._fingerprints
         for endpoint in (*_configured_endpoints(lb), *lb.found):
-            self._checks.setdefault(endpoint.address, []).append(endpoint.monitor.id)
+            self._monitor_ids_by_addr.setdefault(endpoint.address, []).append(endpoint.monitor.id)
 
     def has_same_monitors(self, address: str) -> bool:
         """Return whether the address has the same monitors in both configurations."""
         if address in self._discovered_addresses:
             return self._has_same_sources
-        ids = self._checks.get(address)
-        return ids is not None and _digest(address, sorted(ids)) in self._fingerprints
+        check_ids = self._monitor_ids_by_addr.get(address)
+        return check_ids is not None and _digest(address, sorted(check_ids)) in self._fingerprints
 
     def has_same_priority_and_monitors(self, address: str) -> bool:
         """Return whether the address has the same priority and monitors in both configurations."""
@@ -109,7 +109,7 @@ class _DigestComparison:
         priority = self._priorities.get(address)
         if priority is None or _digest(address, priority) not in self._fingerprints:
             return False
-        return address not in self._checks or self.has_same_monitors(address)
+        return address not in self._monitor_ids_by_addr or self.has_same_monitors(address)
 
 
 def _without_configuration_changes(
@@ -121,12 +121,12 @@ def _without_configuration_changes(
     ``digests`` has the load balancer's digests in the active configuration. It is None if that
     does not have this load balancer. ``sources`` are its discovery sources as configured here.
     """
-    ttl = d.existing.ttl if d.existing else d.ttl
+    ttl = d.rrset.ttl if d.rrset else d.ttl
     if digests is None:
         return d._replace(wanted=d.before, ttl=ttl)
     balancer, comparison = d.balancer, _DigestComparison(digests, d.balancer.lb, sources)
     ours = frozenset(a for values in (d.owned.possible_values if d.owned else ()) for a in values)
-    is_unchanged = all(map(comparison.has_same_priority_and_monitors, balancer.desired.addresses))
+    is_unchanged = all(map(comparison.has_same_priority_and_monitors, balancer.choice.addresses))
 
     def may_withdraw(address: str) -> bool:
         if address in balancer.excluded or address not in ours:
@@ -134,7 +134,7 @@ def _without_configuration_changes(
         is_unhealthy = address not in balancer.healthy and comparison.has_same_monitors(address)
         return is_unhealthy or (is_unchanged and comparison.has_same_priority_and_monitors(address))
 
-    withdrawals = {a for a in d.withdrawn if may_withdraw(a)}
+    withdrawals = {a for a in d.removals if may_withdraw(a)}
     # An address that only an earlier write had may have been removed by the active configuration.
     newest = d.owned.newest if d.owned else ()
     additions = {a for a in d.wanted if a in newest or comparison.has_same_priority_and_monitors(a)}
@@ -176,7 +176,7 @@ class ActiveConfiguration:
         """
         # The configuration that is to become active but is not stored yet.
         self.pending_digests: ConfigDigests | None = None
-        # Incremented whenever ``current`` or ``pending_digests`` may have changed.
+        # Incremented whenever ``active_digests`` or ``pending_digests`` may have changed.
         self.revision = 0
 
     def configure(self, settings: Settings, *, is_leader: bool) -> None:
@@ -208,7 +208,7 @@ class ActiveConfiguration:
                 name for name in names if stored_digests.get(name) == prev.get(name)
             }
 
-    def set_agreed(self, digest: str) -> None:
+    def set_agreed_digest(self, digest: str) -> None:
         """Record the digest of the configuration that all voters share; "" if they differ."""
         self._agreed_digest = digest
 
@@ -230,10 +230,10 @@ class ActiveConfiguration:
         attempt to store an update. In that case the stored configuration stays active, and failover
         continues.
         """
-        basis = (stored_digests, self._local_digests, self._agreed_digest, can_store)
-        if len(self._last_inputs) and all(map(is_, basis, self._last_inputs)):
+        inputs = (stored_digests, self._local_digests, self._agreed_digest, can_store)
+        if len(self._last_inputs) and all(map(is_, inputs, self._last_inputs)):
             return
-        self._last_inputs, self._stored = basis, stored_digests
+        self._last_inputs, self._stored = inputs, stored_digests
         self.revision += 1
         self.pending_digests = None
         if not self._digest:
@@ -247,7 +247,7 @@ class ActiveConfiguration:
             self.pending_digests = new_digests
 
     @property
-    def current(self) -> ConfigDigests | None:
+    def active_digests(self) -> ConfigDigests | None:
         """The cluster's active configuration, or None if none is stored or this is a single
         instance.
         """
@@ -257,7 +257,7 @@ class ActiveConfiguration:
     @property
     def mismatched_config(self) -> ConfigDigests | None:
         """The active configuration, if this instance leads with a different one."""
-        digests = self.current if self._last_inputs else None
+        digests = self.active_digests if self._last_inputs else None
         return digests if digests is not None and digests.digest != self._digest else None
 
     @property
@@ -272,7 +272,7 @@ class ActiveConfiguration:
 
     def differs(self, name: str) -> bool:
         """Return whether the active configuration of this load balancer differs from ours."""
-        digests, key = self.current, self._key(name)
+        digests, key = self.active_digests, self._key(name)
         return digests is not None and digests.prints.get(key) != self._local_digests.get(key)
 
     def _key(self, name: str) -> str:
@@ -289,7 +289,7 @@ class ActiveConfiguration:
         A change needs approval if it results only from this instance's configuration differing from
         the active one. If there is no such change, ``diff`` itself is returned.
         """
-        digests, name = self.current, diff.balancer.lb.name
+        digests, name = self.active_digests, diff.balancer.lb.name
         if digests is None or not self.differs(name):
             return diff
         key = self._key(name)
@@ -298,21 +298,21 @@ class ActiveConfiguration:
         )
         return diff if (allowed.wanted, allowed.ttl) == (diff.wanted, diff.ttl) else allowed
 
-    def after_approving(self, names: Iterable[str]) -> ConfigDigests:
+    def digests_after_approving(self, names: Iterable[str]) -> ConfigDigests:
         """Return what the active configuration would be if this instance's version of ``names``
         were approved.
         """
         return self._with_local(self._stored, self._names_to_activate.union(map(self._key, names)))
 
-    def _with_local(self, base: ConfigDigests, names: set[str]) -> ConfigDigests:
+    def _with_local(self, base_digests: ConfigDigests, names: set[str]) -> ConfigDigests:
         names = names - self._invalid_names
         digests: Mapping[str, bytes] = {
-            **{name: digest for name, digest in base.prints.items() if name not in names},
+            **{name: digest for name, digest in base_digests.prints.items() if name not in names},
             **{name: self._local_digests[name] for name in names & self._local_digests.keys()},
         }
         if digests == self._local_digests:
             return ConfigDigests(self._digest, digests)
-        if digests == base.prints:
-            return base
+        if digests == base_digests.prints:
+            return base_digests
         # No member has this mixture of two configurations, so none may be preferred for having it.
-        return ConfigDigests(_digest(base.digest, self._digest).hex(), digests)
+        return ConfigDigests(_digest(base_digests.digest, self._digest).hex(), digests)

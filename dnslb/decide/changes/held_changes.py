@@ -30,7 +30,7 @@ HeldChangeKind = Literal[
 
 These spellings are part of change ids, stored rejections and alert kinds.
 """
-_CAUSES: Mapping[HeldChangeKind, Cause] = {
+_CAUSE_BY_KIND: Mapping[HeldChangeKind, Cause] = {
     "drift": "drift",
     "configuration": "configuration",
     "deletion": "release",
@@ -62,26 +62,26 @@ class HeldChange(NamedTuple):
 
 def _build_held_change(
     kind: HeldChangeKind,
-    id_: str,
+    change_id: str,
     zone: str,
     key: RRsetKey,
     old_values: Iterable[str],
     new_values: Iterable[str],
     ttl: int,
     addresses: Iterable[str],
-    sentence: str,
+    reason: str,
     since_wall: float = 0.0,
 ) -> HeldChange:
     """Build a held change. If ``since_wall`` is 0, its age counts from when it is first listed."""
     change = ChangeView(
-        id=id_,
+        id=change_id,
         zone=zone,
         key=key,
         before=tuple(sorted(old_values)),
         after=tuple(sorted(new_values)),
         ttl=ttl,
-        reason=sentence,
-        cause=_CAUSES.get(kind, "health"),
+        reason=reason,
+        cause=_CAUSE_BY_KIND.get(kind, "health"),
         state="held",
         created_wall=since_wall,
     )
@@ -99,7 +99,7 @@ def held_for_ownership(
 ) -> HeldChange:
     """Build the held change for an unmanaged or externally changed RRset."""
     id_, text = ownership_id(kind, zone, d), describe(reasons.OwnershipHold(d))
-    return _build_held_change(kind, id_, zone, d.key, d.before, d.wanted, d.ttl, d.withdrawn, text)
+    return _build_held_change(kind, id_, zone, d.key, d.before, d.wanted, d.ttl, d.removals, text)
 
 
 def held_for_wildcard(
@@ -109,9 +109,9 @@ def held_for_wildcard(
     key, ttl = diffs[0].key, diffs[0].ttl
     new_values = [value for d in diffs for value in d.wanted]
     id_parts = [wildcard.owner, *wildcard.rtypes, *(f"+ {value}" for value in new_values)]
-    id_ = held_change_id("wildcard", zone, RRsetKey(key.name, ""), id_parts, 0)
+    change_id = held_change_id("wildcard", zone, RRsetKey(key.name, ""), id_parts, 0)
     text = describe(reasons.WildcardHold(diffs, wildcard))
-    return _build_held_change("wildcard", id_, zone, key, (), new_values, ttl, (), text)
+    return _build_held_change("wildcard", change_id, zone, key, (), new_values, ttl, (), text)
 
 
 def withdrawal_id(zone: str, key: RRsetKey, addresses: frozenset[str], episode: HoldEpisode) -> str:
@@ -122,18 +122,18 @@ def withdrawal_id(zone: str, key: RRsetKey, addresses: frozenset[str], episode: 
 def held_for_withdrawal_limit(
     zone: str,
     d: RRsetDifference,
-    kept: frozenset[str],
+    addrs: frozenset[str],
     episode: HoldEpisode,
     now: Now,
     describe: Describe,
 ) -> HeldChange:
-    """Build the held change for the addresses in ``kept``, which exceed the withdrawal limit."""
-    id_ = withdrawal_id(zone, d.key, kept, episode)
-    text = describe(reasons.LimitHold(d, sorted(kept), episode.limit))
-    before, after = kept if d.key.rtype == CNAME else kept.union(d.wanted), set(d.wanted) - kept
+    """Build the held change for the addresses in ``addrs``, which exceed the withdrawal limit."""
+    change_id = withdrawal_id(zone, d.key, addrs, episode)
+    text = describe(reasons.LimitHold(d, sorted(addrs), episode.limit))
+    before, after = addrs if d.key.rtype == CNAME else addrs.union(d.wanted), set(d.wanted) - addrs
     since_wall = now.wall - (now.mono - episode.since_mono)
     return _build_held_change(
-        "withdrawal", id_, zone, d.key, before, after, d.ttl, kept, text, since_wall
+        "withdrawal", change_id, zone, d.key, before, after, d.ttl, addrs, text, since_wall
     )
 
 
@@ -141,32 +141,32 @@ def held_for_failback(
     zone: ZoneState, lb: LoadBalancer, address: str, describe: Describe
 ) -> HeldChange:
     """Build the held change for a recovered address that awaits manual failback."""
-    id_, key = failback_id(lb.name, address), RRsetKey(lb.name, rtype_of(address))
+    change_id, key = failback_id(lb.name, address), RRsetKey(lb.name, rtype_of(address))
     old_values = rrset.values if (rrset := zone.rrsets.get(key)) else ()
     new_values = {address} if key.rtype == CNAME else {*old_values, address}
     text = describe(reasons.FailbackHold(lb.name, address))
     return _build_held_change(
-        "return", id_, zone.name, key, old_values, new_values, lb.policy.ttl, (address,), text
+        "return", change_id, zone.name, key, old_values, new_values, lb.policy.ttl, (address,), text
     )
 
 
 def held_for_configuration(
-    zone: str, parts: Sequence[tuple[RRsetDifference, RRsetDifference]], describe: Describe
+    zone: str, diff_pairs: Sequence[tuple[RRsetDifference, RRsetDifference]], describe: Describe
 ) -> HeldChange:
     """Build the held change for a name that only this leader's configuration would change.
 
-    It covers both address families. ``parts`` has a pair for each RRset: the part of the difference
-    that needs no approval, and the whole difference.
+    It covers both address families. ``diff_pairs`` has a pair for each RRset: the part of the
+    difference that needs no approval, and the whole difference.
     """
-    allowed = {value for part, _ in parts for value in part.wanted}
-    wanted = {value for _, full_diff in parts for value in full_diff.wanted}
-    key, ttl = parts[0][1].key, parts[0][1].ttl
-    withdrawals, added = sorted(allowed - wanted), sorted(wanted - allowed)
-    id_parts = [*(f"- {value}" for value in withdrawals), *(f"+ {value}" for value in added)]
-    if has_new_ttl := any(part.ttl != full_diff.ttl for part, full_diff in parts):
+    allowed = {value for allowed_diff, _ in diff_pairs for value in allowed_diff.wanted}
+    wanted = {value for _, full_diff in diff_pairs for value in full_diff.wanted}
+    key, ttl = diff_pairs[0][1].key, diff_pairs[0][1].ttl
+    withdrawals, new_ips = sorted(allowed - wanted), sorted(wanted - allowed)
+    id_parts = [*(f"- {value}" for value in withdrawals), *(f"+ {value}" for value in new_ips)]
+    if has_new_ttl := any(diff.ttl != full_diff.ttl for diff, full_diff in diff_pairs):
         id_parts.append(f"ttl {ttl}")
     id_ = held_change_id("configuration", zone, RRsetKey(key.name, ""), id_parts, 0)
-    reason = reasons.ConfigurationHold(key.name, withdrawals, added, ttl if has_new_ttl else None)
+    reason = reasons.ConfigurationHold(key.name, withdrawals, new_ips, ttl if has_new_ttl else None)
     return _build_held_change(
         "configuration", id_, zone, key, allowed, wanted, ttl, allowed ^ wanted, describe(reason)
     )
@@ -177,12 +177,12 @@ def held_for_deletion(
 ) -> HeldChange:
     """Build the held change for the deletion of all ``rrsets`` of an undeclared name."""
     key, ttl, values = rrsets[0].key, rrsets[0].ttl, [v for rrset in rrsets for v in rrset.values]
-    id_ = held_change_id("deletion", zone, RRsetKey(key.name, ""), (), tombstone.since_wall)
+    change_id = held_change_id("deletion", zone, RRsetKey(key.name, ""), (), tombstone.since_wall)
     text = describe(reasons.DeletionHold(key.name, tombstone.domain))
-    return _build_held_change("deletion", id_, zone, key, values, (), ttl, values, text)
+    return _build_held_change("deletion", change_id, zone, key, values, (), ttl, values, text)
 
 
-def mark_rejected(changes: Iterable[HeldChange], operator: OperatorState) -> list[HeldChange]:
+def mark_rejected(changes: Iterable[HeldChange], operator_state: OperatorState) -> list[HeldChange]:
     """Return the held changes, with ``dropped_by`` set on those that an operator rejected."""
-    dropped = operator.dropped
+    dropped = operator_state.dropped
     return [c._replace(dropped_by=dropped[c.id].by) if c.id in dropped else c for c in changes]

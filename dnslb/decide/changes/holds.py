@@ -98,37 +98,37 @@ def ownership(draft: ZoneDraft, diffs: Differences) -> Differences:
 def _may_manage(draft: ZoneDraft, diff: RRsetDifference) -> bool:
     """Return whether an RRset is new, is ours, or is unmanaged and may be adopted."""
     if diff.ownership == "unmanaged":
-        if diff.balancer.desired.mirrors_dns and diff.withdrawn.isdisjoint(diff.balancer.excluded):
+        if diff.balancer.choice.mirrors_dns and diff.removals.isdisjoint(diff.balancer.excluded):
             # No address is known to be healthy, so only an override is a reason to adopt it.
             return False
         if not draft.inputs.settings.adopt_existing:
             return _hold_unless_approved(draft, diff, "first-contact")
     if draft.inputs.operator.approvals:
         # An adopted RRset counts as ours before it is written, and the write uses the approval.
-        id_ = held_changes.ownership_id("first-contact", draft.zone.name, diff)
-        draft.use_approval(id_, diff.key, diff.withdrawn)
+        change_id = held_changes.ownership_id("first-contact", draft.zone.name, diff)
+        draft.use_approval(change_id, diff.key, diff.removals)
     return True
 
 
 def _may_revert(draft: ZoneDraft, diff: RRsetDifference) -> bool:
     """Return whether the `drift` setting allows overwriting an external edit of our RRset now."""
-    plan, drift, mono = draft.plan, draft.inputs.settings.drift, draft.inputs.now.mono
-    draft.backoff.note_drift(diff.key, diff.existing, mono)
-    if drift == "report":
+    plan, drift_policy, now_mono = draft.plan, draft.inputs.settings.drift, draft.inputs.now.mono
+    draft.backoff.note_drift(diff.key, diff.rrset, now_mono)
+    if drift_policy == "report":
         plan.problems.append(reasons.ReportedEdit(diff.key, diff.before, diff.wanted))
         return False
-    if drift == "hold":
+    if drift_policy == "hold":
         return _hold_unless_approved(draft, diff, "drift")
     # With "restore", repeated repairs back off, but a failover never waits (`safety.md` 3.15).
     episode = draft.inputs.decisions.guard.episode(diff.key)
     held_addresses = episode.addresses if episode else frozenset()
-    if diff.withdrawn & exempt_addresses(draft, diff) or not can_delay_repair(diff, held_addresses):
+    if diff.removals & exempt_addresses(draft, diff) or not can_delay_repair(diff, held_addresses):
         return True
-    plan.repairs.add(diff.key)
+    plan.repair_keys.add(diff.key)
     repair_mono = draft.backoff.next_repair_mono(diff.key)
-    if mono < repair_mono:
-        plan.due_mono = min(plan.due_mono, repair_mono)
-    return mono >= repair_mono
+    if now_mono < repair_mono:
+        plan.replan_mono = min(plan.replan_mono, repair_mono)
+    return now_mono >= repair_mono
 
 
 def _hold_unless_approved(
@@ -136,7 +136,7 @@ def _hold_unless_approved(
 ) -> bool:
     """Return whether exactly this change is approved; if it is not, hold it for approval."""
     held_change = held_changes.held_for_ownership(kind, draft.zone.name, diff, draft.describe)
-    is_approved = draft.use_approval(held_change.id, diff.key, diff.withdrawn)
+    is_approved = draft.use_approval(held_change.id, diff.key, diff.removals)
     if not is_approved:
         draft.plan.held_changes.append(held_change)
     return is_approved
@@ -178,11 +178,11 @@ def configuration(draft: ZoneDraft, diffs: Differences) -> Differences:
     changing a priority, a check or the TTL, waits for an approval or for the files to match.
     """
     active_config = draft.inputs.active_configuration
-    parts = [(active_config.allowed_part(diff), diff) for diff in diffs]
-    if reduced_parts := [(part, diff) for part, diff in parts if part is not diff]:
+    diff_pairs = [(active_config.allowed_part(diff), diff) for diff in diffs]
+    if reduced_parts := [(part, diff) for part, diff in diff_pairs if part is not diff]:
         hold = held_changes.held_for_configuration(draft.zone.name, reduced_parts, draft.describe)
         draft.plan.held_changes.append(hold)
-    return [part for part, diff in parts if part is diff or part.has_changes]
+    return [part for part, diff in diff_pairs if part is diff or part.has_changes]
 
 
 # ------------------------------------------------ 3. After the guard: how much may be written now?
@@ -195,12 +195,12 @@ def stall(draft: ZoneDraft, diffs: Differences) -> Differences:
     """
     if not draft.inputs.blocks_withdrawals:
         return diffs
-    parts = [d._replace(kept_values=d.withdrawn - draft.exempt[d.key]) for d in diffs]
-    for part, diff in zip(parts, diffs, strict=True):
-        if part.kept_values and (delayed_change := draft.to_change(diff, parts)):
+    reduced_diffs = [d._replace(kept_values=d.removals - draft.exempt[d.key]) for d in diffs]
+    for reduced_diff, diff in zip(reduced_diffs, diffs, strict=True):
+        if reduced_diff.kept_values and (delayed_change := draft.to_change(diff, reduced_diffs)):
             draft.add_waiting(delayed_change, reasons.StallWait(draft.inputs.settings))
             draft.plan.is_stalled = True
-    return parts
+    return reduced_diffs
 
 
 def withdrawal_limit(draft: ZoneDraft, diffs: Differences) -> Differences:
@@ -211,7 +211,7 @@ def withdrawal_limit(draft: ZoneDraft, diffs: Differences) -> Differences:
     a load balancer has no limit of its own, and the global one is 50% per minute, which applies
     only if at least ten addresses are published. A held address stays held in later windows.
     """
-    excess = draft.over_limit
+    excess = draft.addresses_over_limit
     return [d._replace(kept_values=excess[d.key]) if d.key in excess else d for d in diffs]
 
 
@@ -233,7 +233,7 @@ def _is_other_family_being_deleted(draft: ZoneDraft, diff: RRsetDifference) -> b
 
     The name is planned again when that write ends, and then gets that RRset back first.
     """
-    return diff.balancer.desired.rule != "none" and any(
+    return diff.balancer.choice.rule != "none" and any(
         change.after is None and change.key.name == diff.key.name and change.key != diff.key
         for plan in draft.zone.plans_in_flight.values()
         for change in plan.changes

@@ -49,7 +49,7 @@ class Planner:
 
     Planning has three steps, each a generator so that other tasks can run in between:
 
-    1. `draft` finds one zone's differences, and keeps those that dnslb may change.
+    1. `build_draft` finds one zone's differences, and keeps those that dnslb may change.
     2. `withdrawals.apply_guard` gives the withdrawals of all zones to the guard together, since
        they share one limit.
     3. `finish` decides how much of each difference may be written now, and builds the changes.
@@ -58,21 +58,21 @@ class Planner:
     content, so an approval applies only to exactly the change that the operator saw.
     """
 
-    def __init__(self, describe: reasons.Describe) -> None:
-        self._describe = describe
+    def __init__(self, describe_reason: reasons.Describe) -> None:
+        self._describe_reason = describe_reason
         self.repair_backoff = RepairBackoff()
         # For each name, the RRsets from which its held changes were computed, and those changes.
-        self._last_held: dict[str, tuple[list[RRset | None], list[HeldChange]]] = {}
+        self._last_holds_by_lb: dict[str, tuple[list[RRset | None], list[HeldChange]]] = {}
 
-    def draft(
+    def build_draft(
         self, zone: ZoneState, balancers: list[Balancer], inputs: PlanningInputs
     ) -> Generator[None, None, ZoneDraft]:
         """Compare load balancers with the zone's records, and apply the rules before the guard."""
-        draft = ZoneDraft(zone, balancers, inputs, self.repair_backoff, self._describe)
+        draft = ZoneDraft(zone, balancers, inputs, self.repair_backoff, self._describe_reason)
         keys_in_flight = zone.keys_in_flight()
         for balancer in balancers:
             if not any(rule(draft, balancer) for rule in holds.PRE_COMPARISON_RULES):
-                diffs = _compare(draft, balancer, keys_in_flight)
+                diffs = _diff_lb(draft, balancer, keys_in_flight)
                 if allowed_diffs := holds.apply_rules(holds.PRE_GUARD_RULES, draft, diffs):
                     draft.diff_groups.append(allowed_diffs)
             _report_competing_writers(draft, balancer)
@@ -80,25 +80,25 @@ class Planner:
         _use_failback_approvals(draft)
         for diff in chain.from_iterable(draft.diff_groups):
             draft.exempt[diff.key] = exempt_addresses(draft, diff)
-            if diff.withdrawn and draft.find_pause(diff.key.name) is None:
+            if diff.removals and draft.find_pause(diff.key.name) is None:
                 draft.withdrawals.append(to_withdrawal(draft, diff))
         return draft
 
     def finish(self, draft: ZoneDraft, excess: KeptAddresses) -> Generator[None, None, ZonePlan]:
         """Apply the rules after the guard, whose result is ``excess``, and complete the plan."""
-        plan, inputs, draft.over_limit = draft.plan, draft.inputs, excess
+        plan, inputs, draft.addresses_over_limit = draft.plan, draft.inputs, excess
         list_held_withdrawals(draft)
         _list_held_failbacks(draft)
         self._keep_held_while_unknown(draft)
         for diffs in draft.diff_groups:
             yield
             for change in draft.to_changes(holds.apply_rules(holds.POST_GUARD_RULES, draft, diffs)):
-                inputs.decisions.metadata.note_ttl(change, inputs.now.wall)
+                inputs.decisions.metadata.record_cache_expiries(change, inputs.now.wall)
                 plan.changes.append(change)
-        plan.waiting.sort(key=lambda entry: entry[0].key)
-        _delete_released(draft)
+        plan.queued_changes.sort(key=lambda entry: entry[0].key)
+        _plan_released_deletions(draft)
         if not plan.changes:
-            _bump_serial(draft)
+            _plan_serial_bump(draft)
         plan.held_changes = mark_rejected(plan.held_changes, inputs.operator)
         return plan
 
@@ -115,22 +115,22 @@ class Planner:
         for balancer in draft.balancers:
             name = balancer.lb.name
             rrsets = [draft.zone.rrsets.get(RRsetKey(name, rtype)) for rtype in balancer.lb.rtypes]
-            last_rrsets, last_held = self._last_held.pop(name, (None, []))
+            last_rrsets, last_holds = self._last_holds_by_lb.pop(name, (None, []))
             held = held_by_lb.get(name)
-            if not held and rrsets == last_rrsets and balancer.desired.rule in UNKNOWN_HEALTH_RULES:
+            if not held and rrsets == last_rrsets and balancer.choice.rule in UNKNOWN_HEALTH_RULES:
                 differs = inputs.active_configuration.differs(name)
                 held = [
                     hold
-                    for hold in last_held
+                    for hold in last_holds
                     if not inputs.is_approved(hold.id) and (differs or hold.kind != "configuration")
                 ]
                 plan.held_changes += held
                 plan.unsynced_names.update(hold.lb for hold in held)
             if held:
-                self._last_held[name] = rrsets, held
+                self._last_holds_by_lb[name] = rrsets, held
 
 
-def _compare(draft: ZoneDraft, balancer: Balancer, in_flight: AbstractSet[RRsetKey]) -> Differences:
+def _diff_lb(draft: ZoneDraft, balancer: Balancer, busy_keys: AbstractSet[RRsetKey]) -> Differences:
     """Return a load balancer's differing RRsets, and bring its ownership records up to date.
 
     Matching and adoptable RRsets become ours, and holds that no longer apply are released.
@@ -139,37 +139,37 @@ def _compare(draft: ZoneDraft, balancer: Balancer, in_flight: AbstractSet[RRsetK
     # While another zone is authoritative for the name, its ownership records stay as they are.
     is_visible = name not in zone.shadowed
     if is_visible:
-        _forget_other_record_types(draft, balancer, in_flight)
+        _forget_other_record_types(draft, balancer, busy_keys)
         for rtype in balancer.lb.rtypes:
-            _release_and_adopt(draft, balancer, RRsetKey(name, rtype))
+            _release_holds_and_adopt(draft, balancer, RRsetKey(name, rtype))
     ttl_min = draft.inputs.settings.provider_of(zone.name).capabilities.ttl_min
     diffs, synced_keys = diff_load_balancer(balancer, zone, decisions.owned, ttl_min)
     # While a write is in flight, the RRset's ownership record lists the addresses being written,
     # and must not be replaced.
     for key in synced_keys:
-        if is_visible and key not in in_flight:
+        if is_visible and key not in busy_keys:
             _record_in_sync(draft, balancer, key)
     for diff in diffs:
         draft.plan.unsynced_names.add(name)
-        if diff.key not in in_flight:
+        if diff.key not in busy_keys:
             decisions.guard.note_published(name, frozenset(diff.before).intersection(diff.wanted))
     return diffs
 
 
 def _forget_other_record_types(
-    draft: ZoneDraft, balancer: Balancer, in_flight: AbstractSet[RRsetKey]
+    draft: ZoneDraft, balancer: Balancer, keys_in_flight: AbstractSet[RRsetKey]
 ) -> None:
     """Stop owning a name's records of the old type after its conversion to or from a CNAME."""
     decisions = draft.inputs.decisions
     for rtype in ADDRESS_RTYPES if balancer.lb.policy.is_cname else (CNAME,):
         key = RRsetKey(balancer.lb.name, rtype)
-        if key in decisions.owned and key not in in_flight:
+        if key in decisions.owned and key not in keys_in_flight:
             decisions.set_owned(key, None)
             if episode := decisions.guard.episode(key):
-                decisions.guard.release_held(key, tuple(episode.addresses))
+                decisions.guard.release_held_addresses(key, tuple(episode.addresses))
 
 
-def _release_and_adopt(draft: ZoneDraft, balancer: Balancer, key: RRsetKey) -> None:
+def _release_holds_and_adopt(draft: ZoneDraft, balancer: Balancer, key: RRsetKey) -> None:
     """End the RRset's obsolete holds, and adopt it if it is unmanaged but as dnslb wants it.
 
     The withdrawal of an address is no longer held once it has recovered or left DNS. A healthy
@@ -178,8 +178,8 @@ def _release_and_adopt(draft: ZoneDraft, balancer: Balancer, key: RRsetKey) -> N
     zone, decisions, rrset = draft.zone, draft.inputs.decisions, draft.zone.rrsets.get(key)
     if episode := decisions.guard.episode(key):
         absent_addresses = episode.addresses - set(rrset.values if rrset else ())
-        recoveries = balancer.healthy.intersection(balancer.desired.addresses)
-        decisions.guard.release_held(key, recoveries | absent_addresses)
+        recovered_addresses = balancer.healthy.intersection(balancer.choice.addresses)
+        decisions.guard.release_held_addresses(key, recovered_addresses | absent_addresses)
     if (
         rrset
         and is_adoptable(balancer, zone, rrset, decisions.owned.get(key))
@@ -192,7 +192,7 @@ def _record_in_sync(draft: ZoneDraft, balancer: Balancer, key: RRsetKey) -> None
     """Record an RRset that has the desired contents as ours, and its addresses as published."""
     decisions, rrset = draft.inputs.decisions, draft.zone.rrsets.get(key)
     owned_rrset = decisions.owned.get(key)
-    if balancer.desired.mirrors_dns and not matches_our_write(rrset, owned_rrset):
+    if balancer.choice.mirrors_dns and not matches_our_write(rrset, owned_rrset):
         return  # The desired addresses were copied from DNS, so the match proves nothing.
     if owned_rrset is None and is_adoption_rejected(draft, balancer, key):
         return
@@ -214,7 +214,7 @@ def _report_competing_writers(draft: ZoneDraft, balancer: Balancer) -> None:
             pause = draft.find_pause(name)
             plan.problems.append(reasons.CompetingWriter(key, pause, settings.dry_run))
             plan.unsynced_names.add(name)
-            plan.due_mono = min(plan.due_mono, until_mono)
+            plan.replan_mono = min(plan.replan_mono, until_mono)
 
 
 def _use_failback_approvals(draft: ZoneDraft) -> None:
@@ -222,8 +222,8 @@ def _use_failback_approvals(draft: ZoneDraft) -> None:
     approvals = draft.inputs.operator.approvals
     for diff in chain.from_iterable(draft.diff_groups) if approvals else ():
         for address in frozenset(diff.wanted).difference(diff.before):
-            if (id_ := failback_id(diff.key.name, address)) in approvals:
-                draft.plan.approvals[id_] = (diff.key, frozenset((address,)))
+            if (approval_id := failback_id(diff.key.name, address)) in approvals:
+                draft.plan.approvals[approval_id] = (diff.key, frozenset((address,)))
 
 
 def _list_held_failbacks(draft: ZoneDraft) -> None:
@@ -235,23 +235,23 @@ def _list_held_failbacks(draft: ZoneDraft) -> None:
             draft.plan.unsynced_names.add(held_change.lb)
 
 
-def _delete_released(draft: ZoneDraft) -> None:
+def _plan_released_deletions(draft: ZoneDraft) -> None:
     """Plan the deletion of released names, at an operator's request or after ``delete-after``."""
     zone, plan, decisions = draft.zone, draft.plan, draft.inputs.decisions
-    requests = draft.inputs.operator.deletions
-    for name in {**requests, **draft.inputs.expired_tombstones}:
+    deletion_requests = draft.inputs.operator.deletions
+    for name in {**deletion_requests, **draft.inputs.expired_tombstones}:
         keys = (RRsetKey(name, rtype) for rtype in MANAGED_RTYPES)
         rrsets = {key: decisions.owned[key] for key in keys if key in decisions.owned}
         # The deletion is finished if the name is configured again or has no records of ours.
         # Records that we wrote to a previous server or account still count as ours until their
         # ownership is settled.
-        if name in draft.inputs.settings.by_name or not (rrsets or name in decisions.names()):
+        if name in draft.inputs.settings.by_name or not (rrsets or name in decisions.owned_names()):
             plan.deleted_names.append(name)
             continue
         if name not in zone.names_read or name in zone.shadowed:
             continue
-        if name in requests:
-            text = draft.describe(reasons.Deletion("release", requests[name].by))
+        if name in deletion_requests:
+            text = draft.describe(reasons.Deletion("release", deletion_requests[name].by))
         elif _hold_mass_deletion(draft, name, [zone.rrsets[k] for k in rrsets if k in zone.rrsets]):
             continue
         else:
@@ -266,7 +266,7 @@ def _delete_released(draft: ZoneDraft) -> None:
             elif pause := draft.find_pause(name):
                 draft.add_waiting(change, pause)
             else:
-                decisions.metadata.note_ttl(change, draft.inputs.now.wall)
+                decisions.metadata.record_cache_expiries(change, draft.inputs.now.wall)
                 plan.changes.append(change)
 
 
@@ -282,7 +282,7 @@ def _hold_mass_deletion(draft: ZoneDraft, name: str, rrsets: list[RRset]) -> boo
     return True
 
 
-def _bump_serial(draft: ZoneDraft) -> None:
+def _plan_serial_bump(draft: ZoneDraft) -> None:
     """Rewrite one RRset of ours unchanged, if the zone needs a higher serial or a test write."""
     zone, inputs = draft.zone, draft.inputs
     is_repair = zone.serial_fell and inputs.settings.drift == "restore"

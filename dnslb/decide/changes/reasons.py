@@ -22,8 +22,8 @@ class Update(NamedTuple):
     """A change writes all or part of a difference."""
 
     difference: RRsetDifference
-    added: Sequence[str]
-    withdrawn: Sequence[str]
+    added_addresses: Sequence[str]
+    withdrawn_addresses: Sequence[str]
 
 
 class Deletion(NamedTuple):
@@ -63,8 +63,8 @@ class ConfigurationHold(NamedTuple):
     """A change results only from the leader's configuration, which is not the active one."""
 
     name: str
-    withdrawn: Sequence[str]
-    added: Sequence[str]
+    withdrawn_addresses: Sequence[str]
+    added_addresses: Sequence[str]
     ttl: int | None
     """The new TTL; None if it stays the same."""
 

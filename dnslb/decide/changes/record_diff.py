@@ -26,17 +26,17 @@ Ownership = Literal["ours", "new", "unmanaged", "drifted"]
 
 
 def classify_ownership(
-    rrset: RRset | None, desired_values: Sequence[str], ttl: int, owned: OwnedRRset | None
+    rrset: RRset | None, desired_values: Sequence[str], ttl: int, ownership: OwnedRRset | None
 ) -> Ownership:
     """Classify an RRset's ownership by comparing it with what dnslb last wrote or intended."""
     values = rrset.values if rrset else ()
-    if owned is None:
+    if ownership is None:
         if rrset is None:
             return "new"
         return "ours" if values == tuple(desired_values) and rrset.ttl == ttl else "unmanaged"
-    if matches_our_write(rrset, owned) and (rrset is None or rrset.ttl in (owned.ttl, ttl)):
+    if matches_our_write(rrset, ownership) and (rrset is None or rrset.ttl in (ownership.ttl, ttl)):
         return "ours"
-    if matches_our_write(rrset, owned) and values != owned.values:
+    if matches_our_write(rrset, ownership) and values != ownership.values:
         # These addresses come from a write that dnslb started but whose result it never stored.
         # Accept any TTL, because we do not know which TTL the provider set in that write.
         return "ours"
@@ -52,15 +52,15 @@ def matches_our_write(rrset: RRset | None, owned_rrset: OwnedRRset | None) -> bo
 
 
 def earlier_possible_values(
-    intended: tuple[str, ...] | None, values: tuple[str, ...], owned_rrset: OwnedRRset
+    intent: tuple[str, ...] | None, values: tuple[str, ...], owned_rrset: OwnedRRset
 ) -> tuple[tuple[str, ...], ...]:
     """Return the address sets that earlier, unconfirmed writes may leave in DNS, newest first.
 
-    ``values`` and ``intended`` are excluded. The next leader must recognize each set as ours.
+    ``values`` and ``intent`` are excluded. The next leader must recognize each set as ours.
     """
     prior_intent = () if owned_rrset.intended is None else (owned_rrset.intended,)
     candidates = dict.fromkeys((*prior_intent, *owned_rrset.earlier))
-    return tuple(entry for entry in candidates if entry not in (values, intended))[:UNCONFIRMED_MAX]
+    return tuple(addrs for addrs in candidates if addrs not in (values, intent))[:UNCONFIRMED_MAX]
 
 
 def owned_after_write(zone: str, stored_rrset: RRset, requested_ttl: int) -> OwnedRRset:
@@ -98,7 +98,7 @@ class RRsetDifference(NamedTuple):
 
     balancer: Balancer
     key: RRsetKey
-    existing: RRset | None
+    rrset: RRset | None
     wanted: tuple[str, ...]
     """The desired addresses, sorted; empty if the RRset should not exist."""
     ttl: int
@@ -111,7 +111,7 @@ class RRsetDifference(NamedTuple):
 
     @property
     def before(self) -> tuple[str, ...]:
-        return self.existing.values if self.existing else ()
+        return self.rrset.values if self.rrset else ()
 
     @property
     def after(self) -> tuple[str, ...]:
@@ -121,39 +121,39 @@ class RRsetDifference(NamedTuple):
         return tuple(sorted(self.kept_values.union(self.wanted)))
 
     @property
-    def withdrawn(self) -> frozenset[str]:
+    def removals(self) -> frozenset[str]:
         return frozenset(self.before) - frozenset(self.wanted)
 
     @property
-    def unconfigured(self) -> frozenset[str]:
+    def stray_values(self) -> frozenset[str]:
         """The withdrawn addresses that are neither endpoints nor the fallback."""
         lb = self.balancer.lb
-        return self.withdrawn.difference(lb.addresses, lb.policy.fallback)
+        return self.removals.difference(lb.addresses, lb.policy.fallback)
 
     @property
     def has_changes(self) -> bool:
         """Whether the addresses or the TTL actually differ."""
-        return self.before != self.wanted or bool(self.existing and self.existing.ttl != self.ttl)
+        return self.before != self.wanted or bool(self.rrset and self.rrset.ttl != self.ttl)
 
     @property
     def cause(self) -> Cause:
         if self.ownership == "drifted":
             return "drift"
-        if self.withdrawn & self.balancer.excluded:
+        if self.removals & self.balancer.excluded:
             return "operator"
-        if self.unconfigured or set(self.wanted) == set(self.before):
+        if self.stray_values or set(self.wanted) == set(self.before):
             return "configuration"
         return "health"
 
 
 def _desired_values(balancer: Balancer, rtype: str) -> tuple[str, ...]:
-    return tuple(sorted(a for a in balancer.desired.addresses if rtype_of(a) == rtype))
+    return tuple(sorted(a for a in balancer.choice.addresses if rtype_of(a) == rtype))
 
 
-def _owned_in(zone: ZoneState, rrset: RRset | None, owned: OwnedRRset | None) -> OwnedRRset | None:
-    """Return ``owned``, or None if the name has moved and our records were in another zone."""
-    is_same_zone = owned is None or owned.zone == zone.name or matches_our_write(rrset, owned)
-    return owned if is_same_zone else None
+def _owned_in(zone: ZoneState, rrset: RRset | None, record: OwnedRRset | None) -> OwnedRRset | None:
+    """Return ``record``, or None if the name has moved and our records were in another zone."""
+    is_same_zone = record is None or record.zone == zone.name or matches_our_write(rrset, record)
+    return record if is_same_zone else None
 
 
 def is_adoptable(
@@ -169,7 +169,7 @@ def is_adoptable(
     if balancer.first is not None and balancer.first.was_desired(rrset.values):
         return True
     is_desired = rrset.values == _desired_values(balancer, rrset.key.rtype)
-    return is_desired and not balancer.desired.mirrors_dns
+    return is_desired and not balancer.choice.mirrors_dns
 
 
 def diff_load_balancer(

@@ -31,18 +31,18 @@ def can_delay_repair(d: RRsetDifference, held_addresses: AbstractSet[str]) -> bo
     it adds an address that we had not published before the edit. ``held_addresses`` has the
     addresses that the guard keeps in DNS anyway.
     """
-    if d.existing is None or d.owned is None:
+    if d.rrset is None or d.owned is None:
         return False
     lb = d.balancer.lb
-    managed = {*lb.addresses, *lb.policy.fallback, *d.owned.values, *d.balancer.removed_while_down}
-    return managed.isdisjoint(d.withdrawn - held_addresses) and set(d.wanted) <= set(d.owned.values)
+    own_ips = {*lb.addresses, *lb.policy.fallback, *d.owned.values, *d.balancer.removed_while_down}
+    return own_ips.isdisjoint(d.removals - held_addresses) and set(d.wanted) <= set(d.owned.values)
 
 
 class _EditStreak(NamedTuple):
     """The number of consecutive external edits of an RRset, and the time of the last one."""
 
     edit_count: int
-    last_mono: float
+    edit_mono: float
 
 
 class RepairBackoff:
@@ -61,7 +61,7 @@ class RepairBackoff:
             return
         self._last_external_edit[key] = rrset
         streak = self._streaks.get(key)
-        prior_edits = streak.edit_count if streak and mono < streak.last_mono + RESET_AFTER_S else 0
+        prior_edits = streak.edit_count if streak and mono < streak.edit_mono + RESET_AFTER_S else 0
         self._streaks[key] = _EditStreak(prior_edits + 1, mono)
 
     def note_reverted(self, key: RRsetKey) -> None:
@@ -73,7 +73,7 @@ class RepairBackoff:
         for key in [k for k in self._streaks if any(is_within(k.name, name) for name in names)]:
             del self._streaks[key]
 
-    def contested_until(self, key: RRsetKey, mono: float) -> float | None:
+    def contested_until(self, key: RRsetKey, now_mono: float) -> float | None:
         """Return when the RRset will stop counting as contested (repeatedly edited by someone
         else).
 
@@ -82,8 +82,8 @@ class RepairBackoff:
         streak = self._streaks.get(key)
         if streak is None or streak.edit_count < _CONTESTED_EDITS_MIN:
             return None
-        until_mono = streak.last_mono + RESET_AFTER_S
-        return until_mono if mono < until_mono else None
+        until_mono = streak.edit_mono + RESET_AFTER_S
+        return until_mono if now_mono < until_mono else None
 
     def next_repair_mono(self, key: RRsetKey) -> float:
         """Return the earliest time at which the RRset may be repaired."""
@@ -91,4 +91,4 @@ class RepairBackoff:
         if streak is None or streak.edit_count < _CONTESTED_EDITS_MIN:
             return float("-inf")
         attempt = streak.edit_count - _CONTESTED_EDITS_MIN + 1
-        return streak.last_mono + exponential_wait_s(attempt, _BACKOFF_S, _BACKOFF_S_MAX)
+        return streak.edit_mono + exponential_wait_s(attempt, _BACKOFF_S, _BACKOFF_S_MAX)

@@ -38,8 +38,8 @@ def exempt_addresses(draft: ZoneDraft, diff: RRsetDifference) -> frozenset[str]:
     exemptions = diff.balancer.excluded.union(*approvals)
     episode = draft.inputs.decisions.guard.episode(diff.key)
     if episode and (held_addresses := _held_addresses(diff, episode, exemptions)):
-        id_ = withdrawal_id(draft.zone.name, diff.key, held_addresses, episode)
-        if draft.use_approval(id_, diff.key, held_addresses):
+        change_id = withdrawal_id(draft.zone.name, diff.key, held_addresses, episode)
+        if draft.use_approval(change_id, diff.key, held_addresses):
             return exemptions | held_addresses
     return exemptions
 
@@ -50,35 +50,35 @@ def to_withdrawal(draft: ZoneDraft, d: RRsetDifference) -> Withdrawal:
     # Both address families count, because one may replace the other.
     rrsets = (draft.zone.rrsets.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes)
     published_count = sum(len(rrset.values) for rrset in rrsets if rrset)
-    share = lb.policy.max_withdraw
+    max_share = lb.policy.max_withdraw
     # No source has dropped an address that another tool added.
-    foreign_values = d.unconfigured.difference(*d.owned.possible_values) if d.owned else frozenset()
-    has_shrunk = len(d.balancer.desired.addresses) < (published_count - len(foreign_values)) / 2
-    if lb.sources and d.unconfigured - foreign_values and has_shrunk:
+    foreign_values = d.stray_values.difference(*d.owned.possible_values) if d.owned else frozenset()
+    has_shrunk = len(d.balancer.choice.addresses) < (published_count - len(foreign_values)) / 2
+    if lb.sources and d.stray_values - foreign_values and has_shrunk:
         # A discovery source that drops more than half of its addresses may be faulty, and the
         # servers may all be healthy.
-        share = min(share, 0.5)
+        max_share = min(max_share, 0.5)
     # A failback only restores what DNS had. A CNAME only switches to a healthy target, whereas
     # holding the switch would leave all clients on the failed one. A limit of 0% still requires
     # approval for both, and what is already held stays held.
-    is_automatic = share > 0 and draft.inputs.settings.guard.max_withdraw_total > 0
+    is_automatic = max_share > 0 and draft.inputs.settings.guard.max_withdraw_total > 0
     exemptions = draft.exempt[d.key]
-    path_failures, tolerated_failures = _failing_after_new_path(draft, d, share)
-    if (uncounted := d.balancer.relieved | tolerated_failures) and is_automatic:
+    path_failures, tolerated_failures = _failures_after_path_change(draft, d, max_share)
+    if (uncounted_addresses := d.balancer.relieved | tolerated_failures) and is_automatic:
         episode = draft.inputs.decisions.guard.episode(d.key)
-        exemptions |= uncounted.difference(episode.addresses if episode else ())
+        exemptions |= uncounted_addresses.difference(episode.addresses if episode else ())
     return Withdrawal(
         lb=lb.name,
         key=d.key,
-        addresses=d.withdrawn,
+        addresses=d.removals,
         exempt=exemptions,
-        unhealthy=d.balancer.unhealthy_addresses,
-        keeps_healthy=bool(d.balancer.healthy),
-        share=share,
-        unlimited=_unlimited_addresses(d) if is_automatic else frozenset(),
+        unhealthy_ips=d.balancer.unhealthy_addresses,
+        keeps_healthy_endpoint=bool(d.balancer.healthy),
+        share=max_share,
+        failed_site_addresses=_unlimited_addresses(d) if is_automatic else frozenset(),
         needs_failback=lb.policy.failback == "manual",
         published_count=published_count,
-        after_new_path=d.withdrawn & path_failures if is_automatic else frozenset(),
+        after_new_path=d.removals & path_failures if is_automatic else frozenset(),
     )
 
 
@@ -86,29 +86,29 @@ def _unlimited_addresses(diff: RRsetDifference) -> frozenset[str]:
     """Return a CNAME's old target, or the fallback addresses that a healthy endpoint replaces."""
     lb = diff.balancer.lb
     if lb.policy.is_cname:
-        return diff.withdrawn
+        return diff.removals
     if not (lb.policy.fallback and diff.balancer.healthy):
         return frozenset()
-    return diff.withdrawn.intersection(lb.policy.fallback).difference(lb.addresses)
+    return diff.removals.intersection(lb.policy.fallback).difference(lb.addresses)
 
 
-def _failing_after_new_path(
-    draft: ZoneDraft, diff: RRsetDifference, share: float
+def _failures_after_path_change(
+    draft: ZoneDraft, diff: RRsetDifference, limit: float
 ) -> tuple[frozenset[str], frozenset[str]]:
-    """Return a name's addresses that fail since their path changed, and those within ``share``.
+    """Return a name's addresses that fail since their path changed, and those within ``limit``.
 
     No window counts them, so the share applies to all that are out of DNS for this reason.
     """
     lb = diff.balancer.lb
-    changed = draft.inputs.decisions.metadata.with_changed_path(lb.name) if lb.table else ()
-    if not changed:
+    new_path_addrs = draft.inputs.decisions.metadata.with_changed_path(lb.name) if lb.table else ()
+    if not new_path_addrs:
         return frozenset(), frozenset()
     rrsets = (draft.zone.rrsets.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes)
-    published = {value for rrset in rrsets if rrset for value in rrset.values}
-    failures = diff.balancer.unhealthy_addresses.intersection(changed)
-    ranking = sorted(failures, key=lambda address: (address in published, address))
-    budget = len(ranking) if lb.policy.is_cname else share_of(share, len(published | failures))
-    return failures, frozenset(ranking[:budget])
+    dns_values = {value for rrset in rrsets if rrset for value in rrset.values}
+    failing_ips = diff.balancer.unhealthy_addresses.intersection(new_path_addrs)
+    ranking = sorted(failing_ips, key=lambda address: (address in dns_values, address))
+    budget = len(ranking) if lb.policy.is_cname else share_of(limit, len(dns_values | failing_ips))
+    return failing_ips, frozenset(ranking[:budget])
 
 
 def is_guard_result_known(draft: ZoneDraft) -> bool:
@@ -117,14 +117,14 @@ def is_guard_result_known(draft: ZoneDraft) -> bool:
     All zones share one withdrawal limit, so new withdrawals must be checked together.
     """
     inputs = draft.inputs
-    return _skips_guard(inputs) or _are_decided(draft.withdrawals, inputs)
+    return _skips_guard(inputs) or _are_all_withdrawals_decided(draft.withdrawals, inputs)
 
 
 def _skips_guard(inputs: PlanningInputs) -> bool:
     return inputs.blocks_withdrawals or inputs.settings.dry_run
 
 
-def _are_decided(withdrawals: Iterable[Withdrawal], inputs: PlanningInputs) -> bool:
+def _are_all_withdrawals_decided(withdrawals: Iterable[Withdrawal], inputs: PlanningInputs) -> bool:
     guard, settings = inputs.decisions.guard, inputs.settings.guard
     return all(guard.is_already_decided(w, settings, inputs.now) for w in withdrawals)
 
@@ -146,11 +146,11 @@ def apply_guard(
     withdrawals = [*other_withdrawals, *(w for draft in drafts for w in draft.withdrawals)]
     guard, settings, now = inputs.decisions.guard, inputs.settings.guard, inputs.now
     published_counts: Counter[str] = Counter()
-    if not _are_decided(withdrawals, inputs):
-        if inputs.settings.site_sizes:
+    if not _are_all_withdrawals_decided(withdrawals, inputs):
+        if inputs.settings.site_address_counts:
             withdrawals = yield from _exempt_failed_site(withdrawals, inputs)
-        if guard.needs_counts(withdrawals, settings, now):
-            yield from _count_published(zones.values(), inputs.decisions, published_counts)
+        if guard.needs_published_counts(withdrawals, settings, now):
+            yield from _fill_published_counts(zones.values(), inputs.decisions, published_counts)
     yield from guard.apply_limits(withdrawals, published_counts, settings, now, kept_addresses)
     return kept_addresses
 
@@ -160,16 +160,16 @@ def _exempt_failed_site(
 ) -> Generator[None, None, list[Withdrawal]]:
     """Exempt the addresses of a single failed site from the withdrawal limit."""
     guard, settings = inputs.decisions.guard, inputs.settings
-    losses = SiteFailures(settings, guard.failed_in_window(settings.guard, inputs.now))
+    site_failures = SiteFailures(settings, guard.failed_in_window(settings.guard, inputs.now))
     for w in withdrawals:
-        losses.add((w.lb, address) for address in w.addresses - w.exempt - w.after_new_path)
+        site_failures.add((w.lb, address) for address in w.addresses - w.exempt - w.after_new_path)
         yield
-    failed_site = losses.failed_site()
+    failed_site = site_failures.failed_site()
     if failed_site is None:
         return withdrawals
     return [
         w._replace(
-            unlimited=w.unlimited
+            failed_site_addresses=w.failed_site_addresses
             | {a for a in w.addresses if settings.site_of((w.lb, a)) == failed_site}
         )
         if w.share > 0
@@ -178,10 +178,10 @@ def _exempt_failed_site(
     ]
 
 
-def _count_published(
-    zones: Iterable[ZoneState], decisions: WriteAheadState, counts: Counter[str]
+def _fill_published_counts(
+    zones: Iterable[ZoneState], decisions: WriteAheadState, counts_by_name: Counter[str]
 ) -> Iterator[None]:
-    """Fill ``counts`` with the number of addresses in DNS for each name.
+    """Fill ``counts_by_name`` with the number of addresses in DNS for each name.
 
     If a zone has not been read yet, or a name is hidden by another zone, the addresses that dnslb
     last wrote are counted instead. This keeps the withdrawal limit independent of the order in
@@ -194,11 +194,11 @@ def _count_published(
             unread_zones.add(zone.name)
         hidden_names |= zone.shadowed | zone.moved_from.keys()
         for key, rrset in zone.rrsets.items():
-            counts[key.name] += len(rrset.values)
+            counts_by_name[key.name] += len(rrset.values)
         yield
     for key, owned_rrset in decisions.owned.items() if unread_zones or hidden_names else ():
         if owned_rrset.zone in unread_zones or key.name in hidden_names:
-            counts[key.name] += len(owned_rrset.values)
+            counts_by_name[key.name] += len(owned_rrset.values)
             yield
 
 
@@ -229,7 +229,7 @@ def list_held_withdrawals(draft: ZoneDraft) -> None:
 
 
 def _held_addresses(
-    diff: RRsetDifference, episode: HoldEpisode, exempt: AbstractSet[str]
+    diff: RRsetDifference, episode: HoldEpisode, exemptions: AbstractSet[str]
 ) -> frozenset[str]:
     """Return the addresses that a held withdrawal covers.
 
@@ -237,7 +237,7 @@ def _held_addresses(
     unknown. The latter are included because an approval refers to a hash of this set, which must
     not change just because an agent stops reporting.
     """
-    addresses = episode.addresses.intersection(diff.before) - exempt
-    if diff.balancer.desired.rule in UNKNOWN_HEALTH_RULES:
+    addresses = episode.addresses.intersection(diff.before) - exemptions
+    if diff.balancer.choice.rule in UNKNOWN_HEALTH_RULES:
         return frozenset(addresses)
-    return frozenset(addresses & (diff.withdrawn | diff.balancer.unknown))
+    return frozenset(addresses & (diff.removals | diff.balancer.unknown))

@@ -33,10 +33,10 @@ class ZonePlan:
 
     changes: list[Change] = field(default_factory=list)
     """The changes that may be written now."""
-    waiting: list[tuple[Change, str]] = field(default_factory=list)
+    queued_changes: list[tuple[Change, str]] = field(default_factory=list)
     """The changes that wait for the end of a stall or a pause, each with the reason."""
     is_stalled: bool = False
-    """Whether any change in ``waiting`` waits because of a stall."""
+    """Whether any change in ``queued_changes`` waits because of a stall."""
     held_changes: list[HeldChange] = field(default_factory=list)
     """The changes that need an operator's approval."""
     problems: list[Problem] = field(default_factory=list)
@@ -47,9 +47,9 @@ class ZonePlan:
     """The names that differ from their desired state, or must be planned again."""
     deleted_names: list[str] = field(default_factory=list)
     """The released names whose requested deletion is complete."""
-    due_mono: float = float("inf")
+    replan_mono: float = float("inf")
     """When to plan the zone again even if nothing changes."""
-    repairs: set[RRsetKey] = field(default_factory=set)
+    repair_keys: set[RRsetKey] = field(default_factory=set)
     """The RRsets whose change only reverts an external edit, and so may be delayed."""
 
 
@@ -69,8 +69,8 @@ class PlanningInputs:
     expired_tombstones: Mapping[str, Tombstone] = field(default_factory=dict)
     """The undeclared names whose ``delete-after`` has passed."""
 
-    def is_approved(self, id_: str) -> bool:
-        return is_approved(self.operator, id_, self.now)
+    def is_approved(self, change_id: str) -> bool:
+        return is_approved(self.operator, change_id, self.now)
 
 
 @dataclass(slots=True)
@@ -90,7 +90,7 @@ class ZoneDraft:
     """For each of those RRsets, the addresses that are exempt from the withdrawal limit."""
     withdrawals: list[Withdrawal] = field(default_factory=list)
     """What the guard has to check."""
-    over_limit: KeptAddresses = field(default_factory=dict)
+    addresses_over_limit: KeptAddresses = field(default_factory=dict)
     """The guard's result."""
 
     def rrset_keys(self) -> Iterator[tuple[Balancer, RRsetKey]]:
@@ -104,49 +104,49 @@ class ZoneDraft:
         zone = self.zone.name
         return find_pause(pauses, zone, name, self.inputs.settings.provider_of(zone).name)
 
-    def use_approval(self, id_: str, key: RRsetKey, addresses: frozenset[str]) -> bool:
+    def use_approval(self, change_id: str, key: RRsetKey, addresses: frozenset[str]) -> bool:
         """Return whether a held change is approved; if so, the write will consume the approval."""
-        if is_approved := self.inputs.is_approved(id_):
-            self.plan.approvals[id_] = (key, addresses)
+        if is_approved := self.inputs.is_approved(change_id):
+            self.plan.approvals[change_id] = (key, addresses)
         return is_approved
 
     def add_waiting(self, change: Change, reason: Reason) -> None:
-        self.plan.waiting.append((change, self.describe(reason)))
+        self.plan.queued_changes.append((change, self.describe(reason)))
 
     def reason_to_delete(self, diff: RRsetDifference, diffs: Differences) -> Deletion | None:
         """Return why an RRset may be deleted, or None. ``diffs`` covers the whole name."""
-        desired = diff.balancer.desired
+        desired_state = diff.balancer.choice
         other_key = RRsetKey(diff.key.name, "A" if diff.key.rtype == "AAAA" else "AAAA")
         if other_diff := next((entry for entry in diffs if entry.key == other_key), None):
             has_other_family = bool(other_diff.wanted or other_diff.kept_values)
         else:
             values = rrset.values if (rrset := self.zone.rrsets.get(other_key)) else ()
-            has_other_family = not set(values).isdisjoint(desired.addresses)
+            has_other_family = not set(values).isdisjoint(desired_state.addresses)
         if has_other_family:
             return Deletion("other-family", diff.key.name)
-        return Deletion("when-all-down") if desired.rule == "none" else None
+        return Deletion("when-all-down") if desired_state.rule == "none" else None
 
     def to_change(self, d: RRsetDifference, diffs: Differences) -> Change | None:
         """Return the change that writes ``d.after``, or None if the RRset stays as it is."""
-        values, new_rrset, empties_because = d.after, None, None
+        values, new_rrset, deletion_reason = d.after, None, None
         if values:
             new_rrset = RRset(d.key, d.ttl, values)
         elif deletion := self.reason_to_delete(d, diffs):
-            empties_because = self.describe(deletion)
+            deletion_reason = self.describe(deletion)
         else:
             return None
-        if new_rrset == d.existing:
+        if new_rrset == d.rrset:
             return None
         if new_rrset is not None and d.requested_ttl is not None:
             # Request the configured TTL again, since the provider may accept it by now.
             new_rrset = RRset(d.key, d.requested_ttl, values)
         delta = frozenset(values).symmetric_difference(d.before)
         update = Update(d, [v for v in values if v in delta], [v for v in d.before if v in delta])
-        return Change(d.key, d.existing, new_rrset, self.describe(update), d.cause, empties_because)
+        return Change(d.key, d.rrset, new_rrset, self.describe(update), d.cause, deletion_reason)
 
     def to_changes(self, diffs: Differences) -> Iterator[Change]:
         """Yield the changes of one name, with the provider's attributes that new records need."""
-        remembered = self.inputs.decisions.metadata
+        metadata = self.inputs.decisions.metadata
         for diff in diffs:
             if change := self.to_change(diff, diffs):
-                yield remembered.with_attributes(change, self.zone, diff.balancer.lb.policy.proxied)
+                yield metadata.with_attributes(change, self.zone, diff.balancer.lb.policy.proxied)

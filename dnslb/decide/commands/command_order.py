@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from dnslb.decide.commands.operator_commands import (
     CommandContext,
-    affected_by,
+    affected_lbs_and_addresses,
     selects_override,
     validate_command,
 )
@@ -69,19 +69,19 @@ def accept_in_order(
         return validate_command(command, context, now)
     identity = (command.id, command.kind, command.subjects, command.lb)
     if command.id and any((r.id, r.kind, r.subjects, r.lb) == identity for r in operator.history):
-        sentence = f"{_format(command)} was applied"
-        return AcceptedCommand((), sentence, *affected_by(command, context))
-    accepted = validate_command(command, context, now)
-    effects = [*_effects(command, accepted, operator)]
+        message = f"{_format(command)} was applied"
+        return AcceptedCommand((), message, *affected_lbs_and_addresses(command, context))
+    result = validate_command(command, context, now)
+    effects = [*_command_effects(command, result, operator)]
     superseded = _effects_of_later_commands(command, stamp, effects, context, lease_id(token))
     if superseded and len(superseded) == len(effects):
-        sentence = f"{_format(command)} is already in effect; its reason and expiry are unchanged"
-        return replace(accepted, changes=(), sentence=sentence)
+        message = f"{_format(command)} is already in effect; its reason and expiry are unchanged"
+        return replace(result, changes=(), sentence=message)
     if superseded and command.kind in _OVERRIDE_KINDS:
         kept = SetOverrides(tuple(operator.overrides[item.lb, item.subject] for item in superseded))
-        accepted = replace(accepted, changes=(*accepted.changes, kept))
-    record = CommandRecord(operator.revision + 1, stamp, *identity, command.by, accepted.held_ids)
-    return replace(accepted, record=record)
+        result = replace(result, changes=(*result.changes, kept))
+    record = CommandRecord(operator.revision + 1, stamp, *identity, command.by, result.held_ids)
+    return replace(result, record=record)
 
 
 def _effects_of_later_commands(
@@ -103,14 +103,14 @@ def _effects_of_later_commands(
             )
         if not is_unordered:
             return effects
-    later = [record for record in reversed(history) if _is_later(record, stamp, lease)]
-    unordered = [record for record in reversed(history) if _is_unordered(record, stamp, lease)]
+    newer_cmds = [record for record in reversed(history) if _is_later(record, stamp, lease)]
+    unordered_cmds = [record for record in reversed(history) if _is_unordered(record, stamp, lease)]
     superseded_effects = []
     for effect in effects:
-        newer_record = next((r for r in later if _covers(r, command, effect, context)), None)
+        newer_record = next((r for r in newer_cmds if _covers(r, command, effect, context)), None)
         if newer_record is None:
             if effect.is_change and command.kind in _RESTORING_KINDS:
-                _refuse_if_unordered(command, effect, unordered, context)
+                _refuse_if_unordered(command, effect, unordered_cmds, context)
             continue
         if effect.is_change:
             raise CommandRefused(
@@ -121,16 +121,16 @@ def _effects_of_later_commands(
     return superseded_effects
 
 
-def _is_later(record: CommandRecord, stamp: Stamp, lease: str) -> bool:
+def _is_later(record: CommandRecord, stamp: Stamp, current_lease_id: str) -> bool:
     """Return whether a stored command may have been issued after the one that has ``stamp``."""
     if record.stamp.lease == stamp.lease:
         return record.stamp.issued_us > stamp.issued_us
-    return stamp.lease != lease and record.revision > stamp.revision
+    return stamp.lease != current_lease_id and record.revision > stamp.revision
 
 
-def _is_unordered(record: CommandRecord, stamp: Stamp, lease: str) -> bool:
+def _is_unordered(record: CommandRecord, stamp: Stamp, current_lease: str) -> bool:
     """Return whether a command of a former lease was applied after ``stamp``'s was issued."""
-    return stamp.lease == lease != record.stamp.lease and record.revision > stamp.revision
+    return stamp.lease == current_lease != record.stamp.lease and record.revision > stamp.revision
 
 
 def _refuse_if_unordered(
@@ -145,17 +145,17 @@ def _refuse_if_unordered(
             )
 
 
-def _effects(
-    command: Command, accepted: AcceptedCommand, state: OperatorState
+def _command_effects(
+    command: Command, accepted_command: AcceptedCommand, state: OperatorState
 ) -> Iterator[_Effect]:
     decisions = state.approvals if command.kind == "approve" else state.dropped
-    yield from (_Effect(held_id, held_id not in decisions) for held_id in accepted.held_ids)
-    for change in accepted.changes:
+    yield from (_Effect(held_id, held_id not in decisions) for held_id in accepted_command.held_ids)
+    for change in accepted_command.changes:
         match change:
             case SetOverrides(overrides):
-                for new in overrides:
-                    prev = state.overrides.get(new.key)
-                    yield _Effect(new.endpoint, prev is None or prev.kind != new.kind, new.lb)
+                for entry in overrides:
+                    prev = state.overrides.get(entry.key)
+                    yield _Effect(entry.endpoint, prev is None or prev.kind != entry.kind, entry.lb)
             case ClearOverrides(keys):
                 yield from (_Effect(subject, True, lb) for lb, subject in keys)
             case SetPause(pause):

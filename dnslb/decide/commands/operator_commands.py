@@ -59,7 +59,7 @@ from dnslb.model.views.drain_safety import classify_remainder
 
 _REASON_LENGTH_MAX = 200
 _OVERRIDES_MAX = 20_000
-_HELD_ID = re.compile("[0-9a-f]{8}")
+_HELD_ID_PATTERN = re.compile("[0-9a-f]{8}")
 Target = tuple[Balancer, Endpoint]
 
 
@@ -71,7 +71,7 @@ class CommandContext:
     zones: frozenset[str]
     operator: OperatorState
     held_changes: Mapping[str, HeldChange]
-    owned: Mapping[RRsetKey, OwnedRRset]
+    own_rrsets: Mapping[RRsetKey, OwnedRRset]
     active_config_with: Callable[[Iterable[str]], ConfigDigests]
     """A function that returns what the active configuration would be if the operator approved this
     instance's configuration for the given load balancers.
@@ -88,8 +88,8 @@ class CommandContext:
         A name without a provider suffix matches that name at every provider.
         """
         bare_name = plain_name(typed_name)
-        same_name = (name for name in names if plain_name(name) == bare_name)
-        return sorted(name for name in same_name if typed_name in self._spellings(name))
+        candidates = (name for name in names if plain_name(name) == bare_name)
+        return sorted(name for name in candidates if typed_name in self._spellings(name))
 
     def _spellings(self, name: str) -> tuple[str, ...]:
         return name_spellings(name, self.settings.provider_of(name).name)
@@ -110,28 +110,28 @@ def _dispatch_command(command: Command, context: CommandContext, now: Now) -> Ac
         raise CommandRefused("the expiry time is in the past")
     match command.kind:
         case "drain" | "force-up" | "force-down":
-            return _override(command, command.kind, context, now)
+            return _set_overrides(command, command.kind, context, now)
         case "clear":
             return _clear_overrides(command, context)
         case "pause":
-            return _pause(command, context, now)
+            return _pause_updates(command, context, now)
         case "resume":
-            return _resume(command, context)
+            return _resume_updates(command, context)
         case "approve":
-            return _approve(command, context, now)
+            return _approve_changes(command, context, now)
         case "drop":
             return _reject_changes(command, context, now)
         case "release":
             return _release_name(command, context, now)
         case "sync":
-            return _sync(command, context)
+            return _request_sync(command, context)
         case "learn":
             return _redetect_check(command, context)
 
 
-def _require_one_argument(command: Command, expected: str) -> str:
+def _require_one_argument(command: Command, expected_text: str) -> str:
     if len(command.subjects) != 1:
-        raise CommandRefused(f"expected {expected}")
+        raise CommandRefused(f"expected {expected_text}")
     return command.subjects[0]
 
 
@@ -163,34 +163,34 @@ def _refuse_partial_name(name: str, known_names: Iterable[str]) -> None:
 
 
 def _resolve_endpoints(
-    command: Command, context: CommandContext, former: Iterable[Target] = ()
+    command: Command, context: CommandContext, old_targets: Iterable[Target] = ()
 ) -> list[Target]:
     """Return the endpoints that the command names, in all load balancers or in that of ``--lb``.
 
-    The configured endpoints come first, and then those among ``former``.
+    The configured endpoints come first, and then those among ``old_targets``.
     """
     argument = _require_one_argument(command, "exactly one endpoint")
     selector = normalize_selector(argument)
     lbs = context.balancers
     if command.lb is not None:
         lbs = {name: lbs[name] for name in _resolve_load_balancers(command.lb, context)}
-    pairs = [
+    targets = [
         (balancer, endpoint)
         for _, balancer in sorted(lbs.items())
         for endpoint in balancer.lb.endpoints
         if endpoint.matches_selector(selector)
     ]
-    pairs += [(b, e) for b, e in former if b.lb.name in lbs and e.matches_selector(selector)]
-    if not pairs:
-        scope_note, step = f" in {command.lb}" if command.lb else "", "see dnslbctl endpoints"
-        names = (key.name for key, rrset in context.owned.items() if selector in rrset.newest)
-        if released := min((name for name in names if name not in context.balancers), default=""):
-            step = f"it is still in DNS for {explanations.describe_released(released)}"
-        raise CommandRefused(f"no endpoint{scope_note} matches {argument}; {step}")
-    return pairs
+    targets += [(b, e) for b, e in old_targets if b.lb.name in lbs and e.matches_selector(selector)]
+    if not targets:
+        scope_note, hint = f" in {command.lb}" if command.lb else "", "see dnslbctl endpoints"
+        names = (key.name for key, rrset in context.own_rrsets.items() if selector in rrset.newest)
+        if former_lb := min((name for name in names if name not in context.balancers), default=""):
+            hint = f"it is still in DNS for {explanations.describe_released_name(former_lb)}"
+        raise CommandRefused(f"no endpoint{scope_note} matches {argument}; {hint}")
+    return targets
 
 
-def _override(
+def _set_overrides(
     command: Command, kind: OverrideKind, context: CommandContext, now: Now
 ) -> AcceptedCommand:
     _require_reason(command)
@@ -202,13 +202,13 @@ def _override(
     if len(context.operator.overrides) + len(targets) > _OVERRIDES_MAX:
         raise CommandRefused(f"too many overrides (limit {_OVERRIDES_MAX}); clear some first")
     if kind == "drain":
-        listed = [(b, endpoint) for b, endpoint in targets if endpoint.address in b.dampers]
-        _check_drains(listed, command.insist, context)
+        active_targets = [(b, endpoint) for b, endpoint in targets if endpoint.address in b.dampers]
+        _check_drains(active_targets, command.insist, context)
     keys = dict.fromkeys(override_key(balancer.lb, endpoint) for balancer, endpoint in targets)
     overrides = _with_checks(_build_overrides(command, kind, keys, context, now), command, targets)
     overrides = _mark_inheritable(overrides, command, targets)
     # A force-up also replaces what its addresses carry over from checks that they no longer have.
-    replaced = {
+    to_clear = {
         override.key: override
         for balancer, endpoint in targets
         for override in context.operator.by_address.get((balancer.lb.name, endpoint.address), ())
@@ -216,13 +216,13 @@ def _override(
         if override.has_lost_check or override.endpoint == override.target
     }
     labels = _label_endpoints(keys, context)
-    sentence = (
+    message = (
         f"{join_limited(labels)} {is_or_are(labels)} "
         f"{explanations.OVERRIDE_PARTICIPLES[kind]}{_expiry_suffix(command)}"
-        f"{_replacement_suffix(overrides, context, next(iter(replaced.values()), None))}"
+        f"{_replacement_suffix(overrides, context, next(iter(to_clear.values()), None))}"
     )
-    changes = (SetOverrides(overrides), *([ClearOverrides(tuple(replaced))] if replaced else ()))
-    return AcceptedCommand(changes, sentence, *_affected_names_and_addresses(targets))
+    changes = (SetOverrides(overrides), *([ClearOverrides(tuple(to_clear))] if to_clear else ()))
+    return AcceptedCommand(changes, message, *_affected_names_and_addresses(targets))
 
 
 def _former_endpoints(context: CommandContext) -> list[Target]:
@@ -247,12 +247,12 @@ def _former_endpoints(context: CommandContext) -> list[Target]:
 
 def _label_endpoints(keys: Iterable[tuple[str, str]], context: CommandContext) -> list[str]:
     """Return ``ENDPOINT in NAME and NAME`` for each endpoint in these override keys."""
-    names: dict[str, list[str]] = {}
+    lbs_by_label: dict[str, list[str]] = {}
     for lb, subject in keys:
-        names.setdefault(context.settings.display_name(lb, subject), []).append(lb)
+        lbs_by_label.setdefault(context.settings.display_name(lb, subject), []).append(lb)
     return [
         f"{label} in {' and '.join(lbs) if len(lbs) == 2 else join_limited(lbs)}"
-        for label, lbs in names.items()
+        for label, lbs in lbs_by_label.items()
     ]
 
 
@@ -263,11 +263,11 @@ def _replacement_suffix(
 
     ``old_override`` is an override that the command removes from another key.
     """
-    for new in overrides:
-        prev = old_override or context.operator.overrides.get(new.key)
+    for entry in overrides:
+        prev = old_override or context.operator.overrides.get(entry.key)
         if prev is None:
             continue
-        if prev.kind != new.kind or (prev.expires_wall is None) != (new.expires_wall is None):
+        if prev.kind != entry.kind or (prev.expires_wall is None) != (entry.expires_wall is None):
             expiry = "had no expiry"
             if prev.expires_wall is not None:
                 expiry = f"would have expired at {explanations.format_time(prev.expires_wall)}"
@@ -314,8 +314,8 @@ def _mark_inheritable(
     covered_lbs = sorted({b.lb.name for b, endpoint in targets if endpoint.address == address})
     if command.lb is not None or not covered_lbs:
         return overrides
-    first_override, *others = (replace(override, address=address) for override in overrides)
-    return (replace(first_override, covered=tuple(covered_lbs)), *others)
+    first_override, *rest_overrides = (replace(override, address=address) for override in overrides)
+    return (replace(first_override, covered=tuple(covered_lbs)), *rest_overrides)
 
 
 def _override_site(
@@ -343,27 +343,27 @@ def _override_site(
             )
     keys = [(lb, to_subject(site)) for lb in lbs or [ANY_SCOPE]]
     overrides = _build_overrides(command, kind, keys, context, now)
-    size = f"{plural(len(targets), 'endpoint')} in {plural(len(by_balancer), 'load balancer')}"
+    size_text = f"{plural(len(targets), 'endpoint')} in {plural(len(by_balancer), 'load balancer')}"
     scope_note = f" in {join_limited(lbs)}" if lbs else ""
-    sentence = (
-        f"site {site}{scope_note} ({size}) is "
+    message = (
+        f"site {site}{scope_note} ({size_text}) is "
         f"{explanations.OVERRIDE_PARTICIPLES[kind]}{_expiry_suffix(command)}"
         f"{_replacement_suffix(overrides, context)}"
     )
-    stay = [b.lb.name for b, addresses in by_balancer if b.healthy and b.healthy <= addresses]
-    if kind == "drain" and stay:
-        sentence += f"; its addresses stay in DNS for {join_limited(stay)} as a last resort"
+    kept_lbs = [b.lb.name for b, addresses in by_balancer if b.healthy and b.healthy <= addresses]
+    if kind == "drain" and kept_lbs:
+        message += f"; its addresses stay in DNS for {join_limited(kept_lbs)} as a last resort"
     return AcceptedCommand(
-        (SetOverrides(overrides),), sentence, *_affected_names_and_addresses(targets)
+        (SetOverrides(overrides),), message, *_affected_names_and_addresses(targets)
     )
 
 
 def _by_balancer(targets: list[Target]) -> list[tuple[Balancer, set[str]]]:
     """Group the addresses of the given endpoints by load balancer."""
-    addresses: dict[str, tuple[Balancer, set[str]]] = {}
+    groups_by_lb: dict[str, tuple[Balancer, set[str]]] = {}
     for balancer, endpoint in targets:
-        addresses.setdefault(balancer.lb.name, (balancer, set()))[1].add(endpoint.address)
-    return list(addresses.values())
+        groups_by_lb.setdefault(balancer.lb.name, (balancer, set()))[1].add(endpoint.address)
+    return list(groups_by_lb.values())
 
 
 def _affected_names_and_addresses(targets: list[Target]) -> tuple[tuple[str, ...], tuple[str, ...]]:
@@ -372,7 +372,7 @@ def _affected_names_and_addresses(targets: list[Target]) -> tuple[tuple[str, ...
     return lbs, tuple(dict.fromkeys(e.address for _, e in targets))
 
 
-def affected_by(
+def affected_lbs_and_addresses(
     command: Command, context: CommandContext
 ) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Return the load balancers and addresses that an endpoint command names."""
@@ -396,7 +396,7 @@ def selects_override(
     return any(item.matches_selector(selector) for item in _endpoints_of(context, name, subject))
 
 
-def _check_drains(targets: list[Target], insist: bool, context: CommandContext) -> None:
+def _check_drains(targets: list[Target], is_confirmed: bool, context: CommandContext) -> None:
     """Refuse a drain that would leave any of its load balancers with too few healthy endpoints.
 
     The error message also mentions the load balancers in which the drain would be allowed.
@@ -404,7 +404,7 @@ def _check_drains(targets: list[Target], insist: bool, context: CommandContext) 
     refusals, drainable_lbs = [], []
     for balancer in {b.lb.name: b for b, _ in targets}.values():
         try:
-            _check_drain(balancer, [e for b, e in targets if b is balancer], insist)
+            _check_drain(balancer, [e for b, e in targets if b is balancer], is_confirmed)
         except CommandRefused as refusal:
             refusals.append(str(refusal))
         else:
@@ -421,28 +421,28 @@ def _check_drains(targets: list[Target], insist: bool, context: CommandContext) 
     raise CommandRefused(message)
 
 
-def _check_drain(balancer: Balancer, endpoints: list[Endpoint], insist: bool) -> None:
+def _check_drain(balancer: Balancer, endpoints: list[Endpoint], is_confirmed: bool) -> None:
     """Refuse a drain that would leave a load balancer with too few healthy endpoints."""
-    lb, healthy_now = balancer.lb, balancer.healthy
+    lb, healthy_addrs = balancer.lb, balancer.healthy
     drained_addresses = {e.address for e in endpoints}
-    healthy_leaving = healthy_now & drained_addresses
+    healthy_drained_addrs = healthy_addrs & drained_addresses
     remainder = classify_remainder(
-        healthy_now, drained_addresses, balancer.desired.addresses, lb.min_published_count
+        healthy_addrs, drained_addresses, balancer.choice.addresses, lb.min_published_count
     )
-    if remainder == "nothing" and not healthy_leaving:
+    if remainder == "nothing" and not healthy_drained_addrs:
         raise CommandRefused(
             f"this drain would leave {lb.name} with no published address; --yes cannot "
             "override this"
         )
     if remainder == "nothing":
         raise CommandRefused(
-            f"draining {join_limited(sorted(healthy_leaving))} would leave {lb.name} with no "
+            f"draining {join_limited(sorted(healthy_drained_addrs))} would leave {lb.name} with no "
             "healthy endpoint; --yes cannot override this"
         )
-    if remainder == "few" and not insist:
+    if remainder == "few" and not is_confirmed:
         raise CommandRefused(
-            f"after this drain, {lb.name} would keep {len(healthy_now - drained_addresses)} of "
-            f"{len(healthy_now)} healthy addresses, below min-published "
+            f"after this drain, {lb.name} would keep {len(healthy_addrs - drained_addresses)} of "
+            f"{len(healthy_addrs)} healthy addresses, below min-published "
             f"({lb.policy.min_published_text}); use --yes to drain anyway"
         )
 
@@ -454,20 +454,20 @@ def _clear_overrides(command: Command, context: CommandContext) -> AcceptedComma
     if (site := site_in(argument)) is not None:
         return _clear_site(site, command, context)
     matches = []
-    for name, id_ in sorted(_override_keys(command.lb, context)):
-        if site_in(id_) is not None:
+    for name, subject in sorted(_override_keys(command.lb, context)):
+        if site_in(subject) is not None:
             continue
-        endpoints = _endpoints_of(context, name, id_)
+        endpoints = _endpoints_of(context, name, subject)
         if any(endpoint.matches_selector(selector) for endpoint in endpoints):
-            matches.append((name, id_, endpoints[0]))
+            matches.append((name, subject, endpoints[0]))
     if not (matches := matches or _carried_over(command, context)):
         return _accept_noop_clear(command, context)
-    keys = tuple(dict.fromkeys((name, id_) for name, id_, _ in matches))
+    keys = tuple(dict.fromkeys((name, subject) for name, subject, _ in matches))
     labels = join_limited(_label_endpoints(keys, context))
-    sentence = f"{'override' if len(keys) == 1 else 'overrides'} cleared for {labels}"
+    message = f"{'override' if len(keys) == 1 else 'overrides'} cleared for {labels}"
     lbs = tuple(dict.fromkeys(name for name, _, _ in matches))
     addresses = tuple(dict.fromkeys(endpoint.address for _, _, endpoint in matches))
-    return AcceptedCommand((ClearOverrides(keys),), sentence, lbs, addresses)
+    return AcceptedCommand((ClearOverrides(keys),), message, lbs, addresses)
 
 
 def _carried_over(command: Command, context: CommandContext) -> list[tuple[str, str, Endpoint]]:
@@ -508,16 +508,16 @@ def _accept_noop_clear(command: Command, context: CommandContext) -> AcceptedCom
                 f"whole site, run {explanations.clear_command(override, context.settings)}"
             )
         if override is not None and override.has_lost_check and not is_site:
-            step = explanations.clear_command(override, context.settings)
+            clear_command = explanations.clear_command(override, context.settings)
             raise CommandRefused(
                 f"{labels}{scope_note} is {explanations.describe_override(override)}, but under an "
-                f"earlier check; to end that, run {step}"
+                f"earlier check; to end that, run {clear_command}"
             )
         cordon = balancer.overrides.active.get(endpoint.address)
         if not is_site and isinstance(cordon, Cordon):
             raise CommandRefused(uncordon_advice(cordon))
-    sentence = f"no override to clear for {labels}{scope_note}"
-    return AcceptedCommand((), sentence, *_affected_names_and_addresses(pairs))
+    message = f"no override to clear for {labels}{scope_note}"
+    return AcceptedCommand((), message, *_affected_names_and_addresses(pairs))
 
 
 def _clear_site(site: str, command: Command, context: CommandContext) -> AcceptedCommand:
@@ -534,21 +534,22 @@ def _clear_site(site: str, command: Command, context: CommandContext) -> Accepte
         if endpoint.site == site and not names.isdisjoint((ANY_SCOPE, name))
     ]
     scope_note = "" if ANY_SCOPE in names else f" in {join_limited(sorted(names))}"
-    sentence = f"override cleared for site {site}{scope_note}"
-    return AcceptedCommand((ClearOverrides(keys),), sentence, *_affected_names_and_addresses(pairs))
+    message = f"override cleared for site {site}{scope_note}"
+    return AcceptedCommand((ClearOverrides(keys),), message, *_affected_names_and_addresses(pairs))
 
 
-def _endpoints_of(context: CommandContext, lb: str, id_: str) -> list[Endpoint]:
+def _endpoints_of(context: CommandContext, lb: str, subject: str) -> list[Endpoint]:
     """Return the endpoints that an override's endpoint id or address stands for.
 
-    If none is configured any more, one is reconstructed from ``id_``. `Override.check` comes last.
+    If none is configured any more, one is reconstructed from ``subject``. `Override.check` comes
+    last.
     """
     balancer = context.balancers.get(lb)
     endpoints = balancer.lb.endpoints if balancer is not None else ()
-    matches = [endpoint for endpoint in endpoints if id_ in (endpoint.id, endpoint.address)]
-    override = context.operator.overrides.get((lb, id_))
+    matches = [endpoint for endpoint in endpoints if subject in (endpoint.id, endpoint.address)]
+    override = context.operator.overrides.get((lb, subject))
     override_endpoints = [Endpoint.from_id(override.check)] if override and override.check else []
-    return [*(matches or [Endpoint.from_id(encode_subject(id_))]), *override_endpoints]
+    return [*(matches or [Endpoint.from_id(encode_subject(subject))]), *override_endpoints]
 
 
 def _pause_scope(command: Command, context: CommandContext) -> str:
@@ -562,7 +563,7 @@ def _pause_scope(command: Command, context: CommandContext) -> str:
     return to_qualified_name(command.subjects[0])
 
 
-def _sync(command: Command, context: CommandContext) -> AcceptedCommand:
+def _request_sync(command: Command, context: CommandContext) -> AcceptedCommand:
     name_groups = (_resolve_names_and_zones(subject, context) for subject in command.subjects)
     names = sorted({name for group in name_groups for name in group})
     description = join_limited(names)
@@ -580,10 +581,10 @@ def _redetect_check(command: Command, context: CommandContext) -> AcceptedComman
             f"{name} has no auto-detected check to reset; its health checks are set in "
             "the configuration"
         )
-    sentence = (
+    message = (
         f"dnslb is choosing a new health check for {name}, based on its servers' current responses"
     )
-    return AcceptedCommand((RecordAutoChecks(dict.fromkeys(auto_lbs)),), sentence)
+    return AcceptedCommand((RecordAutoChecks(dict.fromkeys(auto_lbs)),), message)
 
 
 def _resolve_names_and_zones(subject: str, context: CommandContext) -> list[str]:
@@ -595,22 +596,22 @@ def _resolve_names_and_zones(subject: str, context: CommandContext) -> list[str]
     return matches
 
 
-def _pause(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
+def _pause_updates(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
     reason, scope = _require_reason(command), _pause_scope(command, context)
     pause = Pause(scope, reason, command.by, now.wall, command.expires_wall)
     suffix = f" for {scope}" if scope else ""
-    sentence = f"DNS updates{suffix} paused{_expiry_suffix(command)}"
+    message = f"DNS updates{suffix} paused{_expiry_suffix(command)}"
     if (prev := context.operator.pauses.get(scope)) is not None:
-        sentence = (
+        message = (
             f'DNS updates{suffix} were already paused by {prev.by} (reason "{prev.reason}"); '
             "replaced that pause"
         )
         if prev.expires_wall != command.expires_wall:
-            sentence += f" with one that lasts{_expiry_suffix(command) or ' until resumed'}"
-    return AcceptedCommand((SetPause(pause),), sentence)
+            message += f" with one that lasts{_expiry_suffix(command) or ' until resumed'}"
+    return AcceptedCommand((SetPause(pause),), message)
 
 
-def _resume(command: Command, context: CommandContext) -> AcceptedCommand:
+def _resume_updates(command: Command, context: CommandContext) -> AcceptedCommand:
     pauses = context.operator.pauses
     scopes = tuple(pauses)
     if command.subjects:
@@ -625,12 +626,12 @@ def _resume(command: Command, context: CommandContext) -> AcceptedCommand:
         return AcceptedCommand((), "DNS updates are not paused, so there is nothing to resume")
     scope_list = join_limited([s or "everything" for s in scopes])
     scope_note = "" if ANY_SCOPE in scopes else f" for {scope_list}"
-    sentence = f"DNS updates{scope_note} resumed"
+    message = f"DNS updates{scope_note} resumed"
     remaining_pauses = {scope: pause for scope, pause in pauses.items() if scope not in scopes}
     names = context.resolve_names(scopes[0], {*context.balancers, *context.zones})
     if (wider_pause := _covering_pause(names, remaining_pauses, context)) is not None:
-        sentence = f"{scope_list} is still paused {_describe_wider_pause(wider_pause)}"
-    return AcceptedCommand((ClearPauses(scopes),), sentence)
+        message = f"{scope_list} is still paused {_describe_wider_pause(wider_pause)}"
+    return AcceptedCommand((ClearPauses(scopes),), message)
 
 
 def _covering_pause(
@@ -645,9 +646,9 @@ def _covering_pause(
 
 
 def _describe_wider_pause(pause: Pause) -> str:
-    step = f"dnslbctl resume {pause.scope}".strip()
-    updates = f"updates for {pause.scope}" if pause.scope else "all DNS updates"
-    return f"because {updates} are paused; to resume them, run {step}"
+    resume_command = f"dnslbctl resume {pause.scope}".strip()
+    scope_text = f"updates for {pause.scope}" if pause.scope else "all DNS updates"
+    return f"because {scope_text} are paused; to resume them, run {resume_command}"
 
 
 def _resolve_held_changes(command: Command, context: CommandContext) -> list[HeldChange]:
@@ -655,16 +656,16 @@ def _resolve_held_changes(command: Command, context: CommandContext) -> list[Hel
     if not command.subjects:
         raise CommandRefused("expected the id of a held change; see dnslbctl changes")
     matches = []
-    for id_ in dict.fromkeys(command.subjects):
-        if id_ in context.held_changes:
-            matches.append(context.held_changes[id_])
-        elif failbacks := _held_failbacks(id_, context):
+    for arg in dict.fromkeys(command.subjects):
+        if arg in context.held_changes:
+            matches.append(context.held_changes[arg])
+        elif failbacks := _held_failbacks(arg, context):
             matches += failbacks
-        elif not _HELD_ID.fullmatch(id_):
-            raise CommandRefused(_explain_not_an_id(id_, command, context))
+        elif not _HELD_ID_PATTERN.fullmatch(arg):
+            raise CommandRefused(_explain_not_an_id(arg, command, context))
         else:
             raise CommandRefused(
-                f"no held change has the id {id_}; it may have been applied or replaced already, "
+                f"no held change has the id {arg}; it may have been applied or replaced already, "
                 "so run dnslbctl changes for the current ids"
             )
     return matches
@@ -700,7 +701,7 @@ def _held_failbacks(subject: str, context: CommandContext) -> list[HeldChange]:
     ]
 
 
-def _approve(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
+def _approve_changes(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
     held_changes = _resolve_held_changes(command, context)
     config_lbs = [h.lb for h in held_changes if h.kind == "configuration"]
     other_changes = [h for h in held_changes if h.kind != "configuration"]
@@ -709,12 +710,12 @@ def _approve(command: Command, context: CommandContext, now: Now) -> AcceptedCom
         changes.append(Approve(tuple(Approval(h.id, command.by, now.wall) for h in other_changes)))
     if config_lbs:
         changes.append(ActivateConfig(context.active_config_with(config_lbs)))
-    keys = dict.fromkeys(context.settings.by_name[lb].table or lb for lb in config_lbs)
-    names = [f"the configuration of {key}" for key in keys]
-    names += [_describe_held_change(h, is_approved=True) for h in other_changes]
+    config_keys = dict.fromkeys(context.settings.by_name[lb].table or lb for lb in config_lbs)
+    descriptions = [f"the configuration of {key}" for key in config_keys]
+    descriptions += [_describe_held_change(h, is_approved=True) for h in other_changes]
     return AcceptedCommand(
         tuple(changes),
-        f"approved {join_limited(names)}",
+        f"approved {join_limited(descriptions)}",
         tuple(dict.fromkeys(h.lb for h in held_changes)),
         tuple(dict.fromkeys(a for h in held_changes for a in sorted(h.addresses))),
         held_ids=tuple(h.id for h in held_changes),
@@ -732,10 +733,10 @@ def _describe_held_change(held_change: HeldChange, *, is_approved: bool = False)
 
 def _reject_changes(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
     held_changes = _resolve_held_changes(command, context)
-    drops = tuple(Approval(h.id, command.by, now.wall, h.lb, h.kind) for h in held_changes)
-    names = join_limited([_describe_held_change(h) for h in held_changes])
-    sentence, ids = f"rejected {names}; DNS is unchanged", tuple(h.id for h in held_changes)
-    return AcceptedCommand((RejectHeldChanges(drops),), sentence, held_ids=ids)
+    rejections = tuple(Approval(h.id, command.by, now.wall, h.lb, h.kind) for h in held_changes)
+    description = join_limited([_describe_held_change(h) for h in held_changes])
+    message, ids = f"rejected {description}; DNS is unchanged", tuple(h.id for h in held_changes)
+    return AcceptedCommand((RejectHeldChanges(rejections),), message, held_ids=ids)
 
 
 def _release_name(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
@@ -743,7 +744,7 @@ def _release_name(command: Command, context: CommandContext, now: Now) -> Accept
     name = to_qualified_name(subject.replace('"', ""))  # A shell removes a table's quotes too.
     if (table := name.replace("discover.", 'discover."', 1) + '"') in context.missing_names:
         return _release_table(table, command, context)
-    owned_names = {key.name for key in context.owned}
+    owned_names = {key.name for key in context.own_rrsets}
     known_names = owned_names.union(context.missing_names)
     if name not in known_names:
         # Releasing a name can delete its records, so refuse a name that matches several providers.
@@ -773,26 +774,26 @@ def _release_name(command: Command, context: CommandContext, now: Now) -> Accept
     if command.delete:
         request = RequestDeletion(name, Approval(name, command.by, now.wall))
         return AcceptedCommand((*changes, request), f"requested the deletion of {name}", (name,))
-    sentence = f"{name} released: dnslb no longer manages it, and its records stay in DNS"
+    message = f"{name} released: dnslb no longer manages it, and its records stay in DNS"
     # Also cancel a pending deletion, such as one that is stuck because the zone is gone.
     if name in context.operator.deletions:
         changes += (RemoveSettledEntries(names=(name,)),)
-    return AcceptedCommand(changes, sentence, names_to_forget=(name,))
+    return AcceptedCommand(changes, message, names_to_forget=(name,))
 
 
 def _release_table(table: str, command: Command, context: CommandContext) -> AcceptedCommand:
     """Remove a ``[discover]`` table that this leader lacks from the active configuration."""
     if command.delete:
         raise CommandRefused("--delete takes one name; release the table first, then its names")
-    sentence = f"[{table}] was removed from the active configuration; its records stay in DNS"
-    return AcceptedCommand((ActivateConfig(context.active_config_with([table])),), sentence)
+    message = f"[{table}] was removed from the active configuration; its records stay in DNS"
+    return AcceptedCommand((ActivateConfig(context.active_config_with([table])),), message)
 
 
 def build_response(result: CommandResult) -> RespondToCommand:
     """Build the response to a command that succeeded, failed or has an unknown outcome."""
-    ticket, _, accepted, error, is_uncertain = result
+    ticket, _, command, error, is_uncertain = result
     if error is not None and is_uncertain:
         return RespondToCommand(ticket, False, error, uncertain=True)
     if error is not None:
         return RespondToCommand(ticket, False, f"command failed, nothing was changed: {error}")
-    return RespondToCommand(ticket, True, accepted.sentence, accepted.lbs, accepted.addresses)
+    return RespondToCommand(ticket, True, command.sentence, command.lbs, command.addresses)

@@ -58,7 +58,7 @@ class StartupGate:
         """Block withdrawals after an event loop stall. Call this only while the gate is open."""
         self.state, self.waiting_since_mono = GateState.AFTER_STALL, ended_mono
 
-    def refresh(self, agents: AgentTracker, settings: Settings) -> None:
+    def open_if_quorum(self, agents: AgentTracker, settings: Settings) -> None:
         """Open the gate once enough agents have finished a round of checks."""
         if self.waiting_since_mono is not None:
             self.finished_agent_count = agents.count_full_rounds_since(self.waiting_since_mono)

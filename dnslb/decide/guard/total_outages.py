@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 
 from dnslb.model.current_time import Now
-from dnslb.model.state.stored_state import Member
+from dnslb.model.state.stored_state import LbAddress
 
 REPUBLISH_WINDOW_S = 600.0
 """An address that was withdrawn at most this many seconds before all addresses of its load balancer
@@ -34,7 +34,7 @@ class FailedAddresses:
     """For each address that was withdrawn as unhealthy and has not recovered, the monotonic time of
     its withdrawal.
     """
-    down_since: float | None = None
+    outage_mono: float | None = None
     """The time at which all addresses were found to be down, or None.
 
     It is cleared when the grace period after the first recovery ends; see `RECOVERY_GRACE_S`.
@@ -63,20 +63,20 @@ class OutageTracker:
     def failures_of(self, lb: str) -> FailedAddresses | None:
         return self._failed_addresses.get(lb)
 
-    def was_withdrawn_for_failure(self, member: Member) -> bool:
+    def was_withdrawn_for_failure(self, lb_address: LbAddress) -> bool:
         """Return whether an address was withdrawn for failing and has not recovered."""
-        failures = self._failed_addresses.get(member[0])
-        return failures is not None and member[1] in failures.addresses
+        failures = self._failed_addresses.get(lb_address[0])
+        return failures is not None and lb_address[1] in failures.addresses
 
-    def record_withdrawal(self, member: Member, mono: float) -> None:
+    def record_withdrawal(self, lb_address: LbAddress, now_mono: float) -> None:
         """Record when an address was withdrawn as unhealthy; that time is kept until it
         recovers.
         """
-        lb, address = member
+        lb, address = lb_address
         failures = self._failed_addresses.setdefault(lb, FailedAddresses())
         if address not in failures.addresses:
-            failures.addresses[address] = mono
-            self._oldest_mono = min(self._oldest_mono, mono)
+            failures.addresses[address] = now_mono
+            self._oldest_mono = min(self._oldest_mono, now_mono)
             self.version += 1
 
     def record_recovered(self, lb: str, healthy_addresses: Collection[str]) -> None:
@@ -86,43 +86,43 @@ class OutageTracker:
         for address in failures.addresses.keys() & healthy_addresses:
             del failures.addresses[address]
             self.version += 1
-        self._drop_empty(lb, failures)
+        self._drop_if_empty(lb, failures)
 
-    def begin_total_outage(self, lb: str, mono: float) -> float:
+    def begin_total_outage(self, lb: str, now_mono: float) -> float:
         """Record that all addresses of a load balancer are down, and return when that began."""
         failures = self._failed_addresses.setdefault(lb, FailedAddresses())
-        if failures.down_since is None:
-            failures.down_since = mono
+        if failures.outage_mono is None:
+            failures.outage_mono = now_mono
             self.version += 1
-        return failures.down_since
+        return failures.outage_mono
 
     def end_total_outage(self, lb: str) -> None:
         """End a load balancer's total outage, once its addresses have had time to recover."""
-        if (entry := self._failed_addresses.get(lb)) is not None and entry.down_since is not None:
-            entry.down_since = None
+        if (entry := self._failed_addresses.get(lb)) is not None and entry.outage_mono is not None:
+            entry.outage_mono = None
             self.version += 1
-            self._drop_empty(lb, entry)
+            self._drop_if_empty(lb, entry)
 
-    def forget(self, member: Member) -> None:
+    def forget_withdrawal(self, lb_address: LbAddress) -> None:
         """Forget an address's withdrawal, so that a total outage does not publish it again."""
-        self.record_recovered(member[0], (member[1],))
+        self.record_recovered(lb_address[0], (lb_address[1],))
 
-    def awaiting_failback(self, lb: str) -> Collection[str]:
+    def addresses_awaiting_failback(self, lb: str) -> Collection[str]:
         """Return the load balancer's addresses that need manual failback (`safety.md` 4.12)."""
         return self._awaiting_failback.get(lb, ())
 
     def require_failback(self, lb: str, addresses: Collection[str]) -> None:
         """Require manual failback for these addresses, which are being withdrawn for failing."""
-        if new_addresses := set(addresses).difference(self.awaiting_failback(lb)):
+        if new_addresses := set(addresses).difference(self.addresses_awaiting_failback(lb)):
             self._awaiting_failback.setdefault(lb, set()).update(new_addresses)
             self.version += 1
 
     def allow_failback(self, lb: str, addresses: Collection[str]) -> None:
         """Stop requiring manual failback for these addresses."""
-        if (pending := self._awaiting_failback.get(lb)) and not pending.isdisjoint(addresses):
+        if (held_ips := self._awaiting_failback.get(lb)) and not held_ips.isdisjoint(addresses):
             self.version += 1
-            if remainder := pending.difference(addresses):
-                self._awaiting_failback[lb] = remainder
+            if remaining_addresses := held_ips.difference(addresses):
+                self._awaiting_failback[lb] = remaining_addresses
             else:
                 del self._awaiting_failback[lb]
 
@@ -132,55 +132,55 @@ class OutageTracker:
             for lb in by_lb.keys() - lbs:
                 del by_lb[lb]
 
-    def _drop_empty(self, lb: str, failures: FailedAddresses) -> None:
-        if failures.down_since is None and not failures.addresses:
+    def _drop_if_empty(self, lb: str, failures: FailedAddresses) -> None:
+        if failures.outage_mono is None and not failures.addresses:
             del self._failed_addresses[lb]
 
-    def to_stored(self, now: Now) -> dict[Member, float]:
+    def to_stored(self, now: Now) -> dict[LbAddress, float]:
         """Return, for the state store, the seconds since each address was withdrawn as unhealthy.
 
         The result also has the age of each load balancer's total outage. Entries older than
         `REPUBLISH_WINDOW_S` are dropped.
         """
-        mono = now.mono
-        if self._oldest_mono < mono - REPUBLISH_WINDOW_S:
-            self._drop_older(mono - REPUBLISH_WINDOW_S)
-        ages: dict[Member, float] = {}
+        now_mono = now.mono
+        if self._oldest_mono < now_mono - REPUBLISH_WINDOW_S:
+            self._drop_failures_before(now_mono - REPUBLISH_WINDOW_S)
+        ages_s: dict[LbAddress, float] = {}
         # Keep this loop cheap: it runs for every commit, with up to ten thousand entries.
         for lb, failures in self._failed_addresses.items():
-            if failures.down_since is not None:
-                ages[lb, _WHOLE_BALANCER_KEY] = max(0.0, mono - failures.down_since)
+            if failures.outage_mono is not None:
+                ages_s[lb, _WHOLE_BALANCER_KEY] = max(0.0, now_mono - failures.outage_mono)
             for address, failed_mono in failures.addresses.items():
-                ages[lb, address] = mono - failed_mono if failed_mono < mono else 0.0
-        return ages
+                ages_s[lb, address] = now_mono - failed_mono if failed_mono < now_mono else 0.0
+        return ages_s
 
     @property
-    def all_awaiting_failback(self) -> frozenset[Member]:
-        return frozenset((lb, a) for lb, hosts in self._awaiting_failback.items() for a in hosts)
+    def all_awaiting_failback(self) -> frozenset[LbAddress]:
+        return frozenset((lb, a) for lb, addrs in self._awaiting_failback.items() for a in addrs)
 
-    def restore_awaiting_failback(self, members: Collection[Member]) -> None:
+    def restore_awaiting_failback(self, lb_addresses: Collection[LbAddress]) -> None:
         self._awaiting_failback = {}
-        for lb, address in members:
+        for lb, address in lb_addresses:
             self._awaiting_failback.setdefault(lb, set()).add(address)
 
-    def _drop_older(self, since_mono: float) -> None:
+    def _drop_failures_before(self, since_mono: float) -> None:
         self._oldest_mono = math.inf
         for lb, entry in list(self._failed_addresses.items()):
-            if entry.down_since is None:
-                entry.addresses = {a: at for a, at in entry.addresses.items() if at >= since_mono}
-                self._drop_empty(lb, entry)
+            if entry.outage_mono is None:
+                entry.addresses = {a: ts for a, ts in entry.addresses.items() if ts >= since_mono}
+                self._drop_if_empty(lb, entry)
             self._oldest_mono = min([self._oldest_mono, *entry.addresses.values()])
 
-    def restore(self, ages: Mapping[Member, float], snapshot_age_s: float, now: Now) -> None:
-        """Replace all tracked withdrawals and total outages with those in ``ages``.
+    def restore(self, ages_s: Mapping[LbAddress, float], snapshot_age_s: float, now: Now) -> None:
+        """Replace all tracked withdrawals and total outages with those in ``ages_s``.
 
-        ``ages`` is a result of `to_stored` that was computed ``snapshot_age_s`` seconds ago.
+        ``ages_s`` is a result of `to_stored` that was computed ``snapshot_age_s`` seconds ago.
         """
         self._failed_addresses, self._oldest_mono = {}, -math.inf
-        for (lb, address), age_s in ages.items():
+        for (lb, address), age_s in ages_s.items():
             failures = self._failed_addresses.setdefault(lb, FailedAddresses())
             failed_mono = now.mono - age_s - snapshot_age_s
             if address == _WHOLE_BALANCER_KEY:
-                failures.down_since = failed_mono
+                failures.outage_mono = failed_mono
             else:
                 failures.addresses[address] = failed_mono

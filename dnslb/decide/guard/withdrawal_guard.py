@@ -19,7 +19,7 @@ from dnslb.model.state.stored_state import (
     Flaps,
     GuardMemory,
     HeldWithdrawals,
-    Member,
+    LbAddress,
     WithdrawalWindow,
 )
 
@@ -43,16 +43,16 @@ class Withdrawal(NamedTuple):
     An operator drained them, forced them down or approved their withdrawal, or they are standbys
     that leave in a failback.
     """
-    keeps_healthy: bool
+    keeps_healthy_endpoint: bool
     """Whether the load balancer still has a healthy endpoint after this withdrawal.
 
     If the limit does not allow all withdrawals, these get priority.
     """
     share: float
     """The share of the load balancer's addresses that may be withdrawn per window."""
-    unhealthy: frozenset[str] = frozenset()
+    unhealthy_ips: frozenset[str] = frozenset()
     """The addresses that are unhealthy by the agents' votes."""
-    unlimited: frozenset[str] = frozenset()
+    failed_site_addresses: frozenset[str] = frozenset()
     """The addresses of a failed site, which count against the limit but are never held."""
     needs_failback: bool = False
     """Whether ``failback`` is manual, so that these unhealthy addresses need approval to be
@@ -67,10 +67,10 @@ class Withdrawal(NamedTuple):
     """
 
 
-def _merge_across_providers(counts: Mapping[str, int]) -> Counter[str]:
+def _merge_across_providers(counts_by_lb: Mapping[str, int]) -> Counter[str]:
     """Merge counts by DNS name, so that a failure counts once even with several providers."""
     merged_counts = Counter[str]()
-    for lb, count in counts.items():
+    for lb, count in counts_by_lb.items():
         name = plain_name(lb)
         merged_counts[name] = max(merged_counts[name], count)
     return merged_counts
@@ -83,13 +83,13 @@ class _LimitWindow:
     opened_mono: float
     base_counts: dict[str, int]
     """The number of published addresses of each load balancer when the window opened."""
-    withdrawn: set[Member] = field(default_factory=set)
+    withdrawn_ips: set[LbAddress] = field(default_factory=set)
     """The addresses withdrawn in this time window, which count against the withdrawal limits."""
     by_balancer: Counter[str] = field(default_factory=Counter)
     """For each load balancer, the number of addresses withdrawn in the current time window."""
     published_counts: Counter[str] = field(default_factory=Counter)
     """The number of published addresses by DNS name, counted once across providers."""
-    total: int = 0
+    base_total: int = 0
     """The sum of ``published_counts``, on which the global limit is based."""
     by_name: Counter[str] = field(default_factory=Counter)
     """The number of withdrawn addresses for each DNS name.
@@ -97,12 +97,12 @@ class _LimitWindow:
     A name at several providers counts only once.
     """
     withdrawn_total: int = 0
-    republished: set[Member] = field(default_factory=set)
+    republished_ips: set[LbAddress] = field(default_factory=set)
     """The withdrawn addresses that are in DNS again."""
 
     def __post_init__(self) -> None:
         self.published_counts = _merge_across_providers(self.base_counts)
-        self.total = self.published_counts.total()
+        self.base_total = self.published_counts.total()
 
     def include_published(self, lb: str, published_count: int) -> None:
         """Add a load balancer's newly published addresses to the total from which the limit is
@@ -112,15 +112,15 @@ class _LimitWindow:
         limit the withdrawal of those published later.
         """
         name = plain_name(lb)
-        growth = published_count - self.published_counts[name]
-        if growth > 0:
+        added_count = published_count - self.published_counts[name]
+        if added_count > 0:
             # In a time window that was loaded from the store, the addresses of all names without
             # withdrawals are counted together under `_OTHER_BALANCERS_KEY`. That count may include
             # this name, so move its addresses from there instead of counting them twice.
-            already_counted = min(growth, self.published_counts[_OTHER_BALANCERS_KEY])
+            already_counted = min(added_count, self.published_counts[_OTHER_BALANCERS_KEY])
             self.published_counts[_OTHER_BALANCERS_KEY] -= already_counted
-            self.published_counts[name] += growth
-            self.total += growth - already_counted
+            self.published_counts[name] += added_count
+            self.base_total += added_count - already_counted
 
     def stored_totals(self) -> dict[str, int]:
         """Return each load balancer's address count at the start of this time window, for the state
@@ -130,18 +130,18 @@ class _LimitWindow:
         entry.
         """
         counts = {lb: self.base_counts[lb] for lb in self.by_balancer if lb in self.base_counts}
-        other_count = self.total - _merge_across_providers(counts).total()
+        other_count = self.base_total - _merge_across_providers(counts).total()
         return counts if other_count <= 0 else {**counts, _OTHER_BALANCERS_KEY: other_count}
 
-    def count_withdrawal(self, member: Member) -> bool:
+    def count_withdrawal(self, lb_address: LbAddress) -> bool:
         """Count a withdrawal against the limits; return False if it was already counted."""
-        self.republished.discard(member)
-        if member in self.withdrawn:
+        self.republished_ips.discard(lb_address)
+        if lb_address in self.withdrawn_ips:
             return False
-        self.withdrawn.add(member)
-        self.by_balancer[member[0]] += 1
-        name = plain_name(member[0])
-        if self.by_balancer[member[0]] > self.by_name[name]:
+        self.withdrawn_ips.add(lb_address)
+        self.by_balancer[lb_address[0]] += 1
+        name = plain_name(lb_address[0])
+        if self.by_balancer[lb_address[0]] > self.by_name[name]:
             self.by_name[name] += 1
             self.withdrawn_total += 1
         return True
@@ -156,13 +156,13 @@ class _LimitWindow:
         Returns whether there were any. This is called only when the limit is reached, because doing
         it on every recovery would need a state commit each time.
         """
-        if not self.republished:
+        if not self.republished_ips:
             return False
-        self.withdrawn -= self.republished
-        self.by_balancer.subtract(lb for lb, _ in self.republished)
+        self.withdrawn_ips -= self.republished_ips
+        self.by_balancer.subtract(lb for lb, _ in self.republished_ips)
         self.by_name = _merge_across_providers(self.by_balancer)
         self.withdrawn_total = self.by_name.total()
-        self.republished.clear()
+        self.republished_ips.clear()
         return True
 
 
@@ -211,13 +211,13 @@ class WithdrawalGuard:
         self._window: _LimitWindow | None = None
         self._episodes: dict[RRsetKey, HoldEpisode] = {}
         self._version = 0
-        self._count = 0
+        self._seq = 0
         self.outages = OutageTracker()
 
     def apply_limits(
         self,
         withdrawals: Iterable[Withdrawal],
-        counts: Mapping[str, int],
+        lb_counts: Mapping[str, int],
         settings: GuardSettings,
         now: Now,
         held_by_key: dict[RRsetKey, frozenset[str]],
@@ -225,24 +225,24 @@ class WithdrawalGuard:
         """Count the withdrawals that fit within the current time window's limits, and add the rest
         to ``held_by_key``.
 
-        ``counts`` has each load balancer's number of addresses in DNS, from which the limits of
+        ``lb_counts`` has each load balancer's number of addresses in DNS, from which the limits of
         a new window are computed. This is a generator because handling thousands of withdrawals at
         once would block the event loop.
         """
         if self._window and not self._current_window(settings, now):
             self._window = None
             self._version += 1
-        ranking = sorted(withdrawals, key=lambda w: (not w.keeps_healthy, w.key))
+        requests = sorted(withdrawals, key=lambda w: (not w.keeps_healthy_endpoint, w.key))
         yield
         if window := self._window:
-            for lb, count in (*((w.lb, w.published_count) for w in ranking), *counts.items()):
+            for lb, count in (*((w.lb, w.published_count) for w in requests), *lb_counts.items()):
                 window.include_published(lb, count)
                 yield
-        for withdrawal in ranking if self.outages else ():
-            self._count_repeated_withdrawals(withdrawal, counts, now)
+        for withdrawal in requests if self.outages else ():
+            self._count_repeated_withdrawals(withdrawal, lb_counts, now)
             yield
-        for withdrawal in ranking:
-            held_addresses = self._apply_limits_to_rrset(withdrawal, counts, settings, now)
+        for withdrawal in requests:
+            held_addresses = self._apply_limits_to_rrset(withdrawal, lb_counts, settings, now)
             if held_addresses:
                 held_by_key[withdrawal.key] = held_addresses
             yield
@@ -252,18 +252,18 @@ class WithdrawalGuard:
 
         If so, `apply_limits` has nothing new to decide about this withdrawal.
         """
-        if not (members := {(request.lb, address) for address in self._subject_to_limit(request)}):
+        if not (lb_addrs := {(request.lb, address) for address in self._limited_addrs(request)}):
             return True
         if (window := self._current_window(settings, now)) is None:
             return False
-        return members <= window.withdrawn and members.isdisjoint(window.republished)
+        return lb_addrs <= window.withdrawn_ips and lb_addrs.isdisjoint(window.republished_ips)
 
     def _current_window(self, settings: GuardSettings, now: Now) -> _LimitWindow | None:
         """Return the current window, or None if there is none or it has expired."""
         window = self._window
         return window if window and now.mono - window.opened_mono < settings.window_s else None
 
-    def _subject_to_limit(self, request: Withdrawal) -> frozenset[str]:
+    def _limited_addrs(self, request: Withdrawal) -> frozenset[str]:
         """Return the addresses of ``request`` that are neither exempt nor already held."""
         episode = self._episodes.get(request.key)
         return request.addresses.difference(request.exempt, episode.addresses if episode else ())
@@ -273,25 +273,25 @@ class WithdrawalGuard:
         against the limit.
         """
         if (window := self._window) and window.by_balancer.get(lb):
-            members = {(lb, address) for address in addresses}
-            window.republished |= members & window.withdrawn
+            lb_addresses = {(lb, address) for address in addresses}
+            window.republished_ips |= lb_addresses & window.withdrawn_ips
 
-    def failed_in_window(self, settings: GuardSettings, now: Now) -> set[Member]:
+    def failed_in_window(self, settings: GuardSettings, now: Now) -> set[LbAddress]:
         """Return the addresses withdrawn for failing in this window that have not recovered."""
         window = self._current_window(settings, now)
-        members = window.withdrawn if window else ()
-        return set(filter(self.outages.was_withdrawn_for_failure, members))
+        lb_addresses = window.withdrawn_ips if window else ()
+        return set(filter(self.outages.was_withdrawn_for_failure, lb_addresses))
 
-    def needs_counts(
+    def needs_published_counts(
         self, withdrawals: Iterable[Withdrawal], settings: GuardSettings, now: Now
     ) -> bool:
         """Return whether `apply_limits` needs its ``published`` counts, which are expensive to
         compute. It does for a name that the window has not counted, and before it holds anything.
         """
-        lbs = [w.lb for w in withdrawals for _ in self._subject_to_limit(w)]
+        lbs = [w.lb for w in withdrawals for _ in self._limited_addrs(w)]
         if not lbs or (window := self._current_window(settings, now)) is None:
             return bool(lbs)
-        budget = share_of(settings.max_withdraw_total, window.total) - window.withdrawn_total
+        budget = share_of(settings.max_withdraw_total, window.base_total) - window.withdrawn_total
         return len(lbs) > budget or not window.base_counts.keys() >= set(lbs)
 
     def _count_repeated_withdrawals(
@@ -302,7 +302,7 @@ class WithdrawalGuard:
 
         Such withdrawals count against the limit, but never need approval.
         """
-        for address in self._subject_to_limit(withdrawal):
+        for address in self._limited_addrs(withdrawal):
             if self.outages.was_withdrawn_for_failure((withdrawal.lb, address)):
                 self._window = self._window or _LimitWindow(now.mono, dict(published_counts))
                 self._version += self._window.count_withdrawal((withdrawal.lb, address))
@@ -316,22 +316,22 @@ class WithdrawalGuard:
         for address in sorted(w.after_new_path - held_addresses):
             self.outages.record_withdrawal((w.lb, address), now.mono)
         for address in sorted(w.addresses - w.exempt - held_addresses):
-            member = (w.lb, address)
+            lb_address = (w.lb, address)
             is_held = episode is not None and address in episode.addresses
-            is_limited = address not in w.unlimited
+            is_limited = address not in w.failed_site_addresses
             if is_held or not self._try_count_withdrawal(
-                member, w.share, published_counts, settings, now, is_limited=is_limited
+                lb_address, w.share, published_counts, settings, now, is_limited=is_limited
             ):
                 held_addresses.add(address)
-            elif address in w.unhealthy:
-                self.outages.record_withdrawal(member, now.mono)
+            elif address in w.unhealthy_ips:
+                self.outages.record_withdrawal(lb_address, now.mono)
         if w.needs_failback:
-            self.outages.require_failback(w.lb, (w.addresses & w.unhealthy) - held_addresses)
+            self.outages.require_failback(w.lb, (w.addresses & w.unhealthy_ips) - held_addresses)
         if held_addresses:
             if episode is None:
-                self._count += 1
+                self._seq += 1
                 episode = self._episodes[w.key] = HoldEpisode(
-                    self._count, now.mono, set(), self._reached_limit(w, published_counts, settings)
+                    self._seq, now.mono, set(), self._reached_limit(w, published_counts, settings)
                 )
             if not episode.addresses.issuperset(held_addresses):
                 episode.addresses |= held_addresses
@@ -339,10 +339,10 @@ class WithdrawalGuard:
         return frozenset(held_addresses)
 
     def _reached_limit(
-        self, w: Withdrawal, counts: Mapping[str, int], settings: GuardSettings
+        self, w: Withdrawal, published_counts: Mapping[str, int], settings: GuardSettings
     ) -> Limit:
         """Return the limit that has just prevented a withdrawal."""
-        count, base_count = 0, counts.get(w.lb, 0)
+        count, base_count = 0, published_counts.get(w.lb, 0)
         if window := self._window:
             count, base_count = window.by_balancer[w.lb], window.base_counts.get(w.lb, base_count)
         if w.share < 1 and (count >= share_of(w.share, base_count) or w.after_new_path - w.exempt):
@@ -351,7 +351,7 @@ class WithdrawalGuard:
 
     def _try_count_withdrawal(
         self,
-        member: Member,
+        lb_address: LbAddress,
         share: float,
         published_counts: Mapping[str, int],
         settings: GuardSettings,
@@ -361,27 +361,27 @@ class WithdrawalGuard:
     ) -> bool:
         """Count one address against the limits; return False if that would exceed them."""
         window = self._window or _LimitWindow(now.mono, dict(published_counts))
-        lb = member[0]
+        lb = lb_address[0]
         base_count = window.base_counts.get(lb, published_counts.get(lb, 0))
 
         def has_budget() -> bool:
-            if member in window.withdrawn or not is_limited:
+            if lb_address in window.withdrawn_ips or not is_limited:
                 return True
             if share < 1 and window.by_balancer[lb] + 1 > share_of(share, base_count):
                 return False
             total_share = settings.max_withdraw_total
-            if total_share >= 1 or window.total < settings.total_from:
+            if total_share >= 1 or window.base_total < settings.total_from:
                 return True
-            return window.total_with_one_more(lb) <= share_of(total_share, window.total)
+            return window.total_with_one_more(lb) <= share_of(total_share, window.base_total)
 
         if not has_budget() and not (window.uncount_republished() and has_budget()):
             return False
         window.base_counts.setdefault(lb, base_count)
-        self._version += window.count_withdrawal(member)
+        self._version += window.count_withdrawal(lb_address)
         self._window = window
         return True
 
-    def release_held(self, key: RRsetKey, addresses: Collection[str]) -> None:
+    def release_held_addresses(self, key: RRsetKey, addresses: Collection[str]) -> None:
         """End the hold on addresses, for example because they recovered or were withdrawn."""
         episode = self._episodes.get(key)
         if episode is not None and not episode.addresses.isdisjoint(addresses):
@@ -397,14 +397,14 @@ class WithdrawalGuard:
     def episodes(self) -> Mapping[RRsetKey, HoldEpisode]:
         return self._episodes
 
-    def to_stored(self, flaps: Mapping[Member, Flaps], now: Now) -> GuardMemory:
+    def to_stored(self, flaps: Mapping[LbAddress, Flaps], now: Now) -> GuardMemory:
         """Return a snapshot of the guard's state for storing, with times converted to ages."""
         window = self._window
         held_by_key = {
             key: HeldWithdrawals(
-                e.sequence, max(0.0, now.mono - e.since_mono), frozenset(e.addresses)
+                hold.sequence, max(0.0, now.mono - hold.since_mono), frozenset(hold.addresses)
             )
-            for key, e in self._episodes.items()
+            for key, hold in self._episodes.items()
         }
         return GuardMemory(
             window=None
@@ -412,30 +412,30 @@ class WithdrawalGuard:
             else WithdrawalWindow(
                 max(0.0, now.mono - window.opened_mono),
                 window.stored_totals(),
-                frozenset(window.withdrawn),
+                frozenset(window.withdrawn_ips),
             ),
             held=held_by_key,
             flaps=flaps,
-            episodes=self._count,
+            episodes=self._seq,
             lost=self.outages.to_stored(now),
             kept_out=self.outages.all_awaiting_failback,
         )
 
-    def restore(self, memory: GuardMemory, older_s: float, now: Now) -> None:
-        """Replace the guard's state with a snapshot that was taken ``older_s`` seconds ago."""
+    def restore(self, snapshot: GuardMemory, age_s: float, now: Now) -> None:
+        """Replace the guard's state with a snapshot that was taken ``age_s`` seconds ago."""
         self._window = None
-        if memory.window is not None:
-            opened_mono = now.mono - memory.window.age_s - older_s
-            self._window = _LimitWindow(opened_mono, dict(memory.window.base))
-            for member in memory.window.withdrawn:
-                self._window.count_withdrawal(member)
+        if snapshot.window is not None:
+            opened_mono = now.mono - snapshot.window.age_s - age_s
+            self._window = _LimitWindow(opened_mono, dict(snapshot.window.base))
+            for lb_address in snapshot.window.withdrawn:
+                self._window.count_withdrawal(lb_address)
         self._episodes = {
-            key: HoldEpisode(hold.episode, now.mono - hold.age_s - older_s, set(hold.addresses))
-            for key, hold in memory.held.items()
+            key: HoldEpisode(hold.episode, now.mono - hold.age_s - age_s, set(hold.addresses))
+            for key, hold in snapshot.held.items()
         }
-        self._count = memory.episodes
-        self.outages.restore(memory.lost, older_s, now)
-        self.outages.restore_awaiting_failback(memory.kept_out)
+        self._seq = snapshot.episodes
+        self.outages.restore(snapshot.lost, age_s, now)
+        self.outages.restore_awaiting_failback(snapshot.kept_out)
 
     @property
     def version(self) -> int:
@@ -461,7 +461,7 @@ def failback_id(lb: str, address: str) -> str:
     return held_change_id("return", "", RRsetKey(lb, rtype_of(address)), [address], 0)
 
 
-def is_approved(operator: OperatorState, id_: str, now: Now) -> bool:
+def is_approved(operator_state: OperatorState, change_id: str, now: Now) -> bool:
     """Return whether an operator approved exactly this change within the last ten minutes."""
-    approval = operator.approvals.get(id_)
+    approval = operator_state.approvals.get(change_id)
     return approval is not None and abs(now.wall - approval.created_wall) < APPROVAL_TTL_S

@@ -30,7 +30,7 @@ class MonitoredAddress(NamedTuple):
     address: str
     positions: tuple[int, ...]
     """The indexes of this address's endpoints in `LoadBalancer.endpoints`."""
-    endpoints: int
+    endpoint_count: int
     """The number of endpoints that the status shows; all auto-detected checks count as one."""
     priority: int
     """The best (lowest) priority among this address's endpoints."""
@@ -54,12 +54,12 @@ class MonitoredAddress(NamedTuple):
                 return priority, state
         return self.priority, DOWN
 
-    def track_early_failure(self, before: Sequence[int], after: Sequence[int], now: Now) -> None:
+    def track_early_failure(self, old_votes: Sequence[int], votes: Sequence[int], now: Now) -> None:
         """Record that a passing check is the first to fail, and forget that when it recovers."""
-        changes = {(before[p], after[p]) for p in self.positions}
-        if (DOWN, UP) in changes:
+        transitions = {(old_votes[p], votes[p]) for p in self.positions}
+        if (DOWN, UP) in transitions:
             self.damper.early_failure_mono = -math.inf
-        elif (UP, DOWN) in changes and all(old_state != DOWN for old_state, _ in changes):
+        elif (UP, DOWN) in transitions and all(old_state != DOWN for old_state, _ in transitions):
             self.damper.early_failure_mono = now.mono
 
     def vote(
@@ -90,9 +90,9 @@ class HealthChange(NamedTuple):
 class BalancerHealth:
     """The health state of each endpoint of a load balancer, and each address's flap damper."""
 
-    def __init__(self, lb: LoadBalancer, indexes: tuple[int, ...]) -> None:
+    def __init__(self, lb: LoadBalancer, monitor_indexes: tuple[int, ...]) -> None:
         self.lb = lb
-        self.indexes = indexes
+        self.indexes = monitor_indexes
         """The index of each endpoint's monitor in the monitor list, by position."""
         self.dampers = {address: FlapDamper() for address in lb.addresses}
         self.addresses = _group_by_address(lb, self.dampers)
@@ -114,8 +114,8 @@ class BalancerHealth:
         if self.since_wall:
             self._since_before_reload = dict(zip(old, self.since_wall, strict=True))
             self.since_wall = []
-        states = dict(zip(old, self.states, strict=True))
-        self.states = bytes([states.get(endpoint, UNKNOWN) for endpoint in lb.endpoints])
+        state_by_endpoint = dict(zip(old, self.states, strict=True))
+        self.states = bytes([state_by_endpoint.get(endpoint, UNKNOWN) for endpoint in lb.endpoints])
         old_states = {(e.address, e.priority): s for e, s in zip(old, self._reported, strict=True)}
         roles = [(e.address, e.priority) for e in lb.endpoints]
         self._reported = bytearray(old_states.get(role, UNKNOWN) for role in roles)
@@ -132,29 +132,29 @@ class BalancerHealth:
             self._update_wrong_role(votes)
         if self.states == old_states:
             return []
-        changes = {p for p, state in enumerate(self.states) if state != old_states[p]}
-        self.since_wall = [now.wall if p in changes else s for p, s in enumerate(self.since_wall)]
-        addresses = [entry for entry in self.addresses if not changes.isdisjoint(entry.positions)]
-        for entry in addresses:
-            if entry.damper.last_healthy_mono == -math.inf:
-                entry.track_early_failure(old_states, self.states, now)
+        indexes = {p for p, state in enumerate(self.states) if state != old_states[p]}
+        self.since_wall = [now.wall if p in indexes else s for p, s in enumerate(self.since_wall)]
+        addresses = [addr for addr in self.addresses if not indexes.isdisjoint(addr.positions)]
+        for monitored_address in addresses:
+            if monitored_address.damper.last_healthy_mono == -math.inf:
+                monitored_address.track_early_failure(old_states, self.states, now)
         return [
             change
-            for entry in addresses
-            for positions in entry.roles.values() or [entry.positions]
-            if (change := self._report(entry, positions))
+            for monitored_address in addresses
+            for positions in monitored_address.roles.values() or [monitored_address.positions]
+            if (change := self._report(monitored_address, positions))
         ]
 
     def _update_wrong_role(self, votes: VoteCount) -> None:
-        mismatches = set(self.wrong_role_addresses).intersection(self.dampers)
+        wrong_role_addresses = set(self.wrong_role_addresses).intersection(self.dampers)
         for endpoint, index in zip(self.lb.endpoints, self.indexes, strict=True):
             if endpoint.monitor.role and votes.states[index] == UP:
-                mismatches.discard(endpoint.address)
+                wrong_role_addresses.discard(endpoint.address)
             elif endpoint.monitor.role and votes.states[index] == DOWN:
-                reason = votes.details.why_down(index)
+                reason = votes.details.down_reason(index)
                 if reason is not None and reason.kind == "wrong-role":
-                    mismatches.add(endpoint.address)
-        self.wrong_role_addresses = frozenset(mismatches) or NO_ADDRESSES
+                    wrong_role_addresses.add(endpoint.address)
+        self.wrong_role_addresses = frozenset(wrong_role_addresses) or NO_ADDRESSES
 
     def _report(self, address: MonitoredAddress, positions: Sequence[int]) -> HealthChange | None:
         """Return a change if the endpoints of one address and priority have a new state."""
@@ -167,12 +167,12 @@ class BalancerHealth:
             self._reported[position] = state
         return HealthChange(worst_index, all(self.states[p] == state for p in address.positions))
 
-    def down_since(self) -> dict[str, float]:
+    def down_since_by_address(self) -> dict[str, float]:
         """Return the wall-clock time at which each down address first had a down endpoint.
 
         Addresses that have never passed their auto-detected check count as unknown, not as down.
         """
-        addrs = {item.address for item in self.addresses if item.best_role(self.states)[1] == DOWN}
+        addrs = {addr.address for addr in self.addresses if addr.best_role(self.states)[1] == DOWN}
         addrs -= self.lb.visits.unseen
         since_by_address: dict[str, float] = {}
         for e, state, since in zip(self.lb.endpoints, self.states, self.since_wall, strict=True):
@@ -182,38 +182,38 @@ class BalancerHealth:
 
     def working_after(self, mono: float) -> set[str]:
         """Return the addresses that were seen to work after ``mono``, at their only priority."""
-        return {a.address for a in self.addresses if a.damper.working_mono > mono and not a.roles}
+        return {a.address for a in self.addresses if a.damper.last_ok_mono > mono and not a.roles}
 
     def unchecked_among(self, addresses: Collection[str], votes: VoteCount) -> set[str]:
         """Return those of ``addresses`` that have had no health state, and have no check result."""
         return {
-            entry.address
-            for entry in self.addresses
-            if entry.address in addresses and entry.damper.settled is None
-            if not any(votes.has_result(self.indexes[p]) for p in entry.positions)
+            monitored_address.address
+            for monitored_address in self.addresses
+            if monitored_address.address in addresses and monitored_address.damper.settled is None
+            if not any(votes.has_result(self.indexes[p]) for p in monitored_address.positions)
         }
 
-    def unresolved_targets(self, votes: VoteCount, published: Collection[str]) -> set[str]:
+    def unresolved_targets(self, votes: VoteCount, published_targets: Collection[str]) -> set[str]:
         """Return the CNAME targets that are not known to resolve.
 
         While a target's health is unknown, as after a restart, it is assumed to resolve only if it
         is already in DNS or has resolved earlier.
         """
         targets = set()
-        for entry in self.addresses:
-            resolves = _target_resolves(votes, [self.indexes[p] for p in entry.positions])
-            if resolves is None:
-                resolves = entry.address in published or entry.address in self._resolved
-            elif resolves != (entry.address in self._resolved):
-                self._resolved = (self._resolved ^ {entry.address}).intersection(self.dampers)
-            if not resolves:
-                targets.add(entry.address)
+        for addr in self.addresses:
+            is_resolvable = _target_resolves(votes, [self.indexes[p] for p in addr.positions])
+            if is_resolvable is None:
+                is_resolvable = addr.address in published_targets or addr.address in self._resolved
+            elif is_resolvable != (addr.address in self._resolved):
+                self._resolved = (self._resolved ^ {addr.address}).intersection(self.dampers)
+            if not is_resolvable:
+                targets.add(addr.address)
         return targets
 
 
 def _target_resolves(votes: VoteCount, indexes: Sequence[int]) -> bool | None:
     """Return whether the target of these monitors resolves; None if their health is unknown."""
-    reasons = (votes.details.why_down(i) for i in indexes if votes.states[i] == DOWN)
+    reasons = (votes.details.down_reason(i) for i in indexes if votes.states[i] == DOWN)
     if any(reason is not None and reason.kind == "unresolved" for reason in reasons):
         return False
     return None if all(votes.states[i] == UNKNOWN for i in indexes) else True
@@ -231,8 +231,8 @@ def _group_by_address(
         roles: dict[int, tuple[int, ...]] = {}
         for priority, position in sorted([(lb.endpoints[p].priority, p) for p in positions]):
             roles[priority] = (*roles.get(priority, ()), position)
-        best, several = min(roles), roles if len(roles) > 1 else _NO_ROLES
+        tier, tiers = min(roles), roles if len(roles) > 1 else _NO_ROLES
         addresses.append(
-            MonitoredAddress(address, tuple(positions), len(shown), best, dampers[address], several)
+            MonitoredAddress(address, tuple(positions), len(shown), tier, dampers[address], tiers)
         )
     return addresses

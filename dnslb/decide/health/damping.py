@@ -78,27 +78,27 @@ class FlapDamper:
     """Whether the last failure happened during an override, as in maintenance."""
 
     @property
-    def working_mono(self) -> float:
+    def last_ok_mono(self) -> float:
         """When the address was last seen to work, even if some checks had no result; else -inf."""
         return max(self.last_healthy_mono, self.early_failure_mono)
 
-    def flap_count(self, mono: float) -> int:
+    def flap_count(self, now_mono: float) -> int:
         """Return the flap count, reduced by one for each `FLAP_WINDOW_S` since the last flap."""
-        stable_windows = int(max(0.0, mono - self.flaps_changed_mono) // FLAP_WINDOW_S)
+        stable_windows = int(max(0.0, now_mono - self.flaps_changed_mono) // FLAP_WINDOW_S)
         return max(0, self.flaps - stable_windows)
 
     def recent_failure_count(self, mono: float) -> int:
         """Return how often the address failed within the last `FAILURE_MEMORY_S`."""
         return sum([mono - failed_mono < FAILURE_MEMORY_S for failed_mono in self.failures_mono])
 
-    def up_after_s(self, policy: Policy, mono: float) -> float:
+    def up_after_s(self, policy: Policy, now_mono: float) -> float:
         """Return how long the address must be up before it counts as healthy."""
-        flaps = self.flap_count(mono)
+        flap_count = self.flap_count(now_mono)
         is_recovering = self.settled == "unhealthy" and not self.is_overridden
-        if policy.returns_at_once and is_recovering and not flaps:
-            return RECOVERY_DELAYS_S[self.recent_failure_count(mono)]
+        if policy.returns_at_once and is_recovering and not flap_count:
+            return RECOVERY_DELAYS_S[self.recent_failure_count(now_mono)]
         base_s = float(policy.up_after_s)
-        backoff_s = base_s * 2.0 ** min(flaps, 30)
+        backoff_s = base_s * 2.0 ** min(flap_count, 30)
         return max(base_s, min(backoff_s, UP_AFTER_S_MAX))
 
     def set_state(self, state: VerdictState, now: Now, *, is_overridden: bool = False) -> None:
@@ -119,20 +119,20 @@ class FlapDamper:
             self.up_since_mono = None
         self.state, self.since_mono, self.since_wall = state, now.mono, now.wall
 
-    def _record_failure(self, up_since_mono: float, mono: float) -> None:
+    def _record_failure(self, up_since_mono: float, now_mono: float) -> None:
         # Do not count the failure twice: `restore` may already have loaded it from the stored flap
         # history.
         if not self.failures_mono or self.failures_mono[-1] <= up_since_mono:
-            self.failures_mono = (*self.failures_mono, mono)[-_FAILURES_MAX:]
-        if self.settled == "unhealthy" and (flaps := self.flap_count(mono)):
+            self.failures_mono = (*self.failures_mono, now_mono)[-_FAILURES_MAX:]
+        if self.settled == "unhealthy" and (flaps := self.flap_count(now_mono)):
             # The address failed again before it was republished. Its flap count decays only while
             # it is stable, so restart the decay timer.
-            self.flaps, self.flaps_changed_mono = flaps, mono
+            self.flaps, self.flaps_changed_mono = flaps, now_mono
 
-    def discount_stall(self, seconds: float, now: Now) -> None:
+    def discount_stall(self, stalled_s: float, now: Now) -> None:
         """Exclude an event loop stall from the time that the address has been down."""
         if self.state == "down" and self.settled != "unhealthy":
-            self.since_mono = min(now.mono, self.since_mono + seconds)
+            self.since_mono = min(now.mono, self.since_mono + stalled_s)
 
     def settle(self, policy: Policy, is_published: bool, now: Now) -> float | None:
         """Let the voted health state take effect once it has lasted for `up-after` or `down-after`.
@@ -158,15 +158,15 @@ class FlapDamper:
             self.settled = "unhealthy"
         return None
 
-    def _record_loss_of_health(self, policy: Policy, mono: float) -> None:
+    def _record_loss_of_health(self, policy: Policy, now_mono: float) -> None:
         """Record that a healthy address failed, and count a flap if it had just recovered."""
         self.last_healthy_mono = self.since_mono
         if self.is_planned:
             return
-        flap_s = FLAP_THRESHOLD_S if policy.returns_at_once else FLAP_WINDOW_S
-        if self.recovered_mono is not None and mono - self.recovered_mono <= flap_s:
-            self.flaps = min(self.flap_count(mono) + 1, _flaps_max(policy))
-            self.flaps_changed_mono = mono
+        flap_threshold_s = FLAP_THRESHOLD_S if policy.returns_at_once else FLAP_WINDOW_S
+        if self.recovered_mono is not None and now_mono - self.recovered_mono <= flap_threshold_s:
+            self.flaps = min(self.flap_count(now_mono) + 1, _flaps_max(policy))
+            self.flaps_changed_mono = now_mono
         self.recovered_mono = None
 
     @property
@@ -176,13 +176,13 @@ class FlapDamper:
             return "unknown"
         return self.settled
 
-    def required_duration_s(self, policy: Policy, mono: float) -> float | None:
+    def required_duration_s(self, policy: Policy, now_mono: float) -> float | None:
         """Return the total time that the current state must last before it takes effect.
 
         Return None if it is already in effect, or is unknown.
         """
         if self.state == "up" and self.settled != "healthy":
-            return self.up_after_s(policy, mono)
+            return self.up_after_s(policy, now_mono)
         if self.state == "down" and self.settled != "unhealthy":
             return policy.down_after_s
         return None
@@ -200,30 +200,30 @@ class FlapDamper:
         """Return the flap history to store in the checkpoint, or None if there is none."""
         if not self.has_history:
             return None
-        returned_age_s = None
+        recovery_age_s = None
         if self.recovered_mono is not None and mono - self.recovered_mono <= FLAP_WINDOW_S:
-            returned_age_s = mono - self.recovered_mono
-        count, failures = self.flap_count(mono), self.recent_failure_count(mono)
-        if not count and failures <= 1 and returned_age_s is None:
+            recovery_age_s = mono - self.recovered_mono
+        flap_count, failures = self.flap_count(mono), self.recent_failure_count(mono)
+        if not flap_count and failures <= 1 and recovery_age_s is None:
             return None
-        if count or not failures:
+        if flap_count or not failures:
             changed_age_s = max(0.0, mono - self.flaps_changed_mono) % FLAP_WINDOW_S
-            return Flaps(count, returned_age_s, changed_age_s)
-        return Flaps(0, returned_age_s, max(0.0, mono - self.failures_mono[-1]), failures=failures)
+            return Flaps(flap_count, recovery_age_s, changed_age_s)
+        return Flaps(0, recovery_age_s, max(0.0, mono - self.failures_mono[-1]), failures=failures)
 
-    def restore(self, flaps: Flaps, older_s: float, mono: float) -> None:
-        """Merge stored flap history, which is ``older_s`` seconds old, into this address's current
+    def restore(self, flaps: Flaps, snapshot_age_s: float, now_mono: float) -> None:
+        """Merge stored flap history, which is ``snapshot_age_s`` seconds old, into this address's current
         history.
 
         Where the stored and the current flap or failure counts differ, the higher one is kept.
         """
-        changed_mono = mono - flaps.changed_age_s - older_s
-        known_count = self.recent_failure_count(mono - older_s)
+        changed_mono = now_mono - flaps.changed_age_s - snapshot_age_s
+        known_count = self.recent_failure_count(now_mono - snapshot_age_s)
         if (missed_count := min(flaps.count or flaps.failures, _FAILURES_MAX) - known_count) > 0:
             failures_mono = sorted((*self.failures_mono, *[changed_mono] * missed_count))
             self.failures_mono = tuple(failures_mono[-_FAILURES_MAX:])
         stored_damper = FlapDamper(flaps=flaps.count, flaps_changed_mono=changed_mono)
-        if stored_damper.flap_count(mono) >= self.flap_count(mono):
+        if stored_damper.flap_count(now_mono) >= self.flap_count(now_mono):
             self.flaps, self.flaps_changed_mono = stored_damper.flaps, changed_mono
             if flaps.returned_age_s is None and changed_mono > (self.recovered_mono or math.inf):
                 # The leader saw the address fail again before this instance did, and the stored
@@ -231,7 +231,7 @@ class FlapDamper:
                 # does not count the same flap again.
                 self.recovered_mono = None
         if flaps.returned_age_s is not None and self.settled != "unhealthy":
-            recovered_mono = mono - flaps.returned_age_s - older_s
+            recovered_mono = now_mono - flaps.returned_age_s - snapshot_age_s
             self.recovered_mono = max(recovered_mono, self.recovered_mono or recovered_mono)
 
 

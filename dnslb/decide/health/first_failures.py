@@ -17,41 +17,41 @@ class FirstFailures:
 
     def __init__(self) -> None:
         self._report: Report | None = None
-        self._since_mono: dict[int, float] = {}
+        self._failing_since_mono: dict[int, float] = {}
         """When each failing monitor's check began to fail, by the monitor's index in the latest
         report.
         """
 
     def add_report(self, report: Report, seen_mono: float) -> None:
         old_report, self._report = self._report, report
-        known = self._since_mono
+        onsets = self._failing_since_mono
         if old_report is not None and old_report.monitors is report.monitors:
             if old_report.votes == report.votes and old_report.reasons == report.reasons:
                 return
-        elif old_report is not None and known:
+        elif old_report is not None and onsets:
             monitors, index_of = old_report.monitors.monitors, report.monitors.index_of
-            known = {index_of.get(monitors[index], -1): mono for index, mono in known.items()}
+            onsets = {index_of.get(monitors[index], -1): mono for index, mono in onsets.items()}
         votes = report.votes
-        self._since_mono = {
-            index: known.get(index, seen_mono)
+        self._failing_since_mono = {
+            index: onsets.get(index, seen_mono)
             for index, reason in report.reasons.items()
             if votes[index] == DOWN or (votes[index] == UP and not reason.is_notice)
         }
 
-    def since_mono(self, monitor: Monitor) -> float | None:
+    def onset_mono(self, monitor: Monitor) -> float | None:
         """Return when the monitor began to fail, or None if it is not failing."""
         if self._report is None:
             return None
-        return self._since_mono.get(self._report.monitors.index_of.get(monitor, -2))
+        return self._failing_since_mono.get(self._report.monitors.index_of.get(monitor, -2))
 
 
-def first_failure(agents: Iterable[FirstFailures], monitor: Monitor, quorum: int) -> float | None:
+def first_failure(trackers: Iterable[FirstFailures], monitor: Monitor, quorum: int) -> float | None:
     """Return the time of an outage's first failed check, or None if too few agents report one.
 
     An agent is ignored if its checks began to fail more than one check cycle before those of the
     majority, because it then has a problem of its own.
     """
-    times = sorted(mono for agent in agents if (mono := agent.since_mono(monitor)) is not None)
+    times = sorted(mono for agent in trackers if (mono := agent.onset_mono(monitor)) is not None)
     if len(times) < quorum:
         return None
     earliest_mono = times[quorum - 1] - monitor.interval_s - monitor.timeout_s

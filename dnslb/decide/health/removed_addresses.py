@@ -22,16 +22,16 @@ The check may not suit the address, so its replacement gets time for a first res
 
 
 def with_removed_endpoints(
-    settings: Settings, before: Settings, owned: Callable[[str], Collection[str] | None]
+    settings: Settings, old_config: Settings, owned: Callable[[str], Collection[str] | None]
 ) -> Settings:
     """Return ``settings`` with `LoadBalancer.removed` filled in.
 
-    ``before`` are the settings in effect so far, and ``owned`` returns the addresses that dnslb has
-    published for a name.
+    ``old_config`` are the settings in effect so far, and ``owned`` returns the addresses that dnslb
+    has published for a name.
     """
     lbs = []
     for lb in settings.loadbalancers:
-        endpoints = removed_endpoints(lb, before.by_name.get(lb.name, lb), owned(lb.name) or ())
+        endpoints = removed_endpoints(lb, old_config.by_name.get(lb.name, lb), owned(lb.name) or ())
         lbs.append(replace(lb, removed=endpoints) if endpoints else lb)
     return replace(settings, loadbalancers=tuple(lbs)) if any(o.removed for o in lbs) else settings
 
@@ -75,15 +75,15 @@ def _template_endpoints(lb: LoadBalancer) -> list[Endpoint]:
 
 
 def _copy_checks(templates: list[Endpoint], address: str) -> Iterator[Endpoint]:
-    for entry in templates:
-        cname = entry.monitor.cname and replace(entry.monitor.cname, target=address)
-        yield Endpoint(replace(entry.monitor, host=address, cname=cname), address, entry.priority)
+    for source in templates:
+        cname = source.monitor.cname and replace(source.monitor.cname, target=address)
+        yield Endpoint(replace(source.monitor, host=address, cname=cname), address, source.priority)
 
 
 class RemovedAddresses:
     """The health of one load balancer's removed addresses."""
 
-    __slots__ = ("_down_since_mono", "_last_sources", "_unwanted", "due_mono", "failed", "healthy")
+    __slots__ = ("_bad_addrs", "_down_since_mono", "_last_sources", "due_mono", "failed", "up_ips")
 
     def __init__(self) -> None:
         # For each address whose removal this process saw, the discovery sources that were
@@ -91,36 +91,36 @@ class RemovedAddresses:
         self._last_sources: dict[str, Collection[str]] = {}
         # The addresses that were unhealthy, drained or forced down at their removal, or overridden
         # since.
-        self._unwanted: set[str] = set()
+        self._bad_addrs: set[str] = set()
         self._down_since_mono: dict[str, float] = {}
         self.failed: Collection[str] = ()
         """The addresses that do not wait for a replacement."""
-        self.healthy: Collection[str] = ()
+        self.up_ips: Collection[str] = ()
         self.due_mono = math.inf
         """When an address that is down will count as failed."""
 
-    def note_removal(self, old: LoadBalancer, new: LoadBalancer, unwanted: Collection[str]) -> None:
-        """Record the addresses that ``old`` lists and ``new`` does not."""
-        removals = set(old.addresses).difference(new.addresses)
+    def note_removal(self, old: LoadBalancer, lb: LoadBalancer, unwanted: Collection[str]) -> None:
+        """Record the addresses that ``old`` lists and ``lb`` does not."""
+        removals = set(old.addresses).difference(lb.addresses)
         self._last_sources |= dict.fromkeys(removals, old.places)
-        self._unwanted = (self._unwanted - removals) | removals.intersection(unwanted)
+        self._bad_addrs = (self._bad_addrs - removals) | removals.intersection(unwanted)
 
     def note_overridden(self, addresses: Collection[str]) -> None:
         """Record removed addresses that are drained or forced down, so that they do not wait."""
-        self._unwanted.update(addresses)
+        self._bad_addrs.update(addresses)
 
     def update(
-        self, lb: LoadBalancer, removed: Collection[str], votes: VoteCount, now_mono: float
+        self, lb: LoadBalancer, addrs: Collection[str], votes: VoteCount, now_mono: float
     ) -> None:
-        """Update the health of ``removed``, and forget all other addresses."""
-        self._last_sources = {a: self._last_sources[a] for a in removed if a in self._last_sources}
-        self._unwanted.intersection_update(removed)
+        """Update the health of ``addrs``, and forget all other addresses."""
+        self._last_sources = {a: self._last_sources[a] for a in addrs if a in self._last_sources}
+        self._bad_addrs.intersection_update(addrs)
         states = _states_by_address(lb, votes)
-        self.healthy = [a for a in removed if states.get(a) == UP and a not in self._unwanted]
+        self.up_ips = [a for a in addrs if states.get(a) == UP and a not in self._bad_addrs]
         self._down_since_mono = {
-            a: self._down_since_mono.get(a, now_mono) for a in removed if states.get(a) == DOWN
+            a: self._down_since_mono.get(a, now_mono) for a in addrs if states.get(a) == DOWN
         }
-        failed_addresses, self.due_mono = set(self._unwanted), math.inf
+        failed_addresses, self.due_mono = set(self._bad_addrs), math.inf
         for address, since_mono in self._down_since_mono.items():
             delay_s_min = 0.0 if address in self._last_sources else _BORROWED_DOWN_AFTER_S
             due_mono = since_mono + max(lb.policy.down_after_s, delay_s_min)
@@ -130,7 +130,7 @@ class RemovedAddresses:
                 self.due_mono = min(self.due_mono, due_mono)
         self.failed = failed_addresses
 
-    def dropped(
+    def dropped_addresses(
         self, lb: LoadBalancer, owned: Collection[str], empty_sources: Collection[str]
     ) -> frozenset[str]:
         """Return the addresses that no discovery source without a result is expected to replace.
@@ -153,5 +153,5 @@ def _states_by_address(lb: LoadBalancer, votes: VoteCount) -> dict[str, int]:
     for endpoint in lb.removed:
         state = votes.states[votes.details.monitors.index_of[endpoint.monitor]]
         states.setdefault(endpoint.address, {}).setdefault(endpoint.priority, set()).add(state)
-    up = {a: UP for a, tiers in states.items() if {UP} in tiers.values()}
-    return up | {a: DOWN for a, tiers in states.items() if all(DOWN in t for t in tiers.values())}
+    ups = {a: UP for a, tiers in states.items() if {UP} in tiers.values()}
+    return ups | {a: DOWN for a, tiers in states.items() if all(DOWN in t for t in tiers.values())}

@@ -24,12 +24,12 @@ from dnslb.model.votes.health import DOWN, UNKNOWN, UP, VOTE_STATES, Report, Ver
 
 SKEW_S_MAX = 10.0
 """An agent whose clock differs from ours by more than this has no vote."""
-_SKEW_SAMPLES = 32
+_SKEW_SAMPLES_MAX = 32
 _REPORT_TRANSIT_S = 1.0
 """The time allowed for a report to travel from its agent."""
 
 
-def fresh_until(report: Report, skew_s: float | None, age_s_max: float) -> float:
+def report_expiry_mono(report: Report, skew_s: float | None, age_s_max: float) -> float:
     """Return the monotonic time at which an agent's report expires.
 
     The report's age is measured in two ways, and the greater age applies: from its arrival, and
@@ -38,19 +38,19 @@ def fresh_until(report: Report, skew_s: float | None, age_s_max: float) -> float
     """
     if report.cut_off:
         return float("-inf")
-    by_arrival = report.seen_mono + age_s_max
+    arrival_expiry_mono = report.seen_mono + age_s_max
     if report.sent_wall is None:
-        return by_arrival
+        return arrival_expiry_mono
     if skew_s is not None and abs(skew_s) > SKEW_S_MAX:
         return float("-inf")
     age_s = report.arrived_wall - report.sent_wall - (skew_s or 0.0)
     if report.stored and age_s < -SKEW_S_MAX:
         return float("-inf")
-    by_time = report.arrived_mono - age_s + age_s_max
-    return by_time if report.stored else min(by_arrival, by_time)
+    sent_expiry_mono = report.arrived_mono - age_s + age_s_max
+    return sent_expiry_mono if report.stored else min(arrival_expiry_mono, sent_expiry_mono)
 
 
-def _seen_mono(report: Report, skew_s: float | None) -> float:
+def _report_created_mono(report: Report, skew_s: float | None) -> float:
     """Return when a report was made, on our monotonic clock.
 
     For a report that was read from a store, the time is derived from the report's timestamp.
@@ -83,7 +83,7 @@ class AgentState:
     """When the report expires."""
     full_round_mono: float = float("-inf")
     """When the agent last reported a full round of checks."""
-    skews: deque[float] = field(default_factory=lambda: deque(maxlen=_SKEW_SAMPLES))
+    skew_samples: deque[float] = field(default_factory=lambda: deque(maxlen=_SKEW_SAMPLES_MAX))
     is_fresh: bool = False
     """Whether the agent's votes count."""
     suspect: bool = False
@@ -100,26 +100,26 @@ class AgentState:
     """
     recovering_until_mono: float = float("-inf")
     """Until when the agent's anchors count as having only just recovered."""
-    unconfirmed: dict[float, int] = field(default_factory=dict)
+    held_masks: dict[float, int] = field(default_factory=dict)
     """The "down" votes that may wait for the next check of the anchors, as a bitmask of monitors
     for each deadline. Later failures never move a vote's deadline.
     """
-    failures: FirstFailures = field(default_factory=FirstFailures)
+    first_failures: FirstFailures = field(default_factory=FirstFailures)
 
     @property
     def skew_s(self) -> float | None:
-        return min(self.skews) if self.skews else None
+        return min(self.skew_samples) if self.skew_samples else None
 
-    def note_skew(self, sample_s: float) -> None:
+    def add_skew_sample(self, sample_s: float) -> None:
         """Add a measurement of the agent's clock skew: a report's arrival time minus its timestamp.
 
         The smallest recent sample is the estimate, because network delay can only increase a
         sample. A negative sample means that the agent's clock is ahead. When a clock that was too
         far ahead has been corrected, the older samples are discarded.
         """
-        if sample_s >= -SKEW_S_MAX and self.skews and min(self.skews) < -SKEW_S_MAX:
-            self.skews.clear()
-        self.skews.append(sample_s)
+        if sample_s >= -SKEW_S_MAX and self.skew_samples and min(self.skew_samples) < -SKEW_S_MAX:
+            self.skew_samples.clear()
+        self.skew_samples.append(sample_s)
 
 
 _SOURCE_PORT = re.compile(r"\d{4,}")
@@ -134,17 +134,17 @@ class VoteDetails(NamedTuple):
     """The individual agents' votes and messages, used to explain health states."""
 
     monitors: MonitorList
-    fresh: tuple[tuple[bytes, Report], ...]
+    ballots: tuple[tuple[bytes, Report], ...]
     """For each agent whose report has not expired: its votes, in the order of ``monitors``, and the
     report.
     """
 
-    def failures(self, index: int) -> list[Reason | None]:
+    def agent_results(self, index: int) -> list[Reason | None]:
         """Return one result for each agent that has tried this monitor's check.
 
         The result is None if the agent votes up, and otherwise the failure reason that it reported.
         """
-        results = [(v[index], _reason(report, self.monitors, index)) for v, report in self.fresh]
+        results = [(v[index], _reason(report, self.monitors, index)) for v, report in self.ballots]
         return [
             None if vote == UP else reason
             for vote, reason in results
@@ -152,16 +152,16 @@ class VoteDetails(NamedTuple):
             if vote == UP or (reason is not None and (vote == DOWN or reason.kind == "not-checked"))
         ]
 
-    def why_down(self, index: int) -> Reason | None:
+    def down_reason(self, index: int) -> Reason | None:
         """Return the first reason that an agent gives for voting this monitor down."""
-        for votes, report in self.fresh:
+        for votes, report in self.ballots:
             if votes[index] == DOWN and (reason := _reason(report, self.monitors, index)):
                 return reason
         return None
 
-    def why_inconclusive(self, index: int) -> Reason | None:
+    def inconclusive_reason(self, index: int) -> Reason | None:
         """Return the first reason that an agent gives for being unable to check this monitor."""
-        for votes, report in self.fresh:
+        for votes, report in self.ballots:
             reason = _reason(report, self.monitors, index) if votes[index] == UNKNOWN else None
             if reason is not None and reason.kind == "not-checked":
                 return reason
@@ -180,13 +180,13 @@ class AgentTracker:
         self.by_name: dict[str, AgentState] = {}
         self._age_s_max = 45.0
         self._monitors = MonitorList()
-        self._anchors: tuple[int, ...] = ()
-        self._anchors_checked_s = 0.0
+        self._anchor_indexes: tuple[int, ...] = ()
+        self._anchor_recheck_s = 0.0
         self.anchor_only_indexes: list[int] = []
         """The indexes of the monitors of anchors that are not also endpoints."""
         self._last_compared_votes: dict[str, bytes] = {}
         self._refreshed_mono = float("-inf")
-        self._reason_changed: set[Monitor] = set()
+        self._reason_change_monitors: set[Monitor] = set()
 
     def configure(self, settings: Settings) -> None:
         """Use new settings: forget removed agents, and map votes to the new monitor list."""
@@ -198,21 +198,21 @@ class AgentTracker:
         self._age_s_max = settings.report_max_age_s
         if settings.monitors != self._monitors:
             for agent in self.by_name.values():
-                agent.unconfirmed = {}
+                agent.held_masks = {}
         self._monitors = settings.monitors
-        self._anchors = tuple(self._monitors.index_of[anchor] for anchor in settings.anchors)
-        self._anchors_checked_s = max(
+        self._anchor_indexes = tuple(self._monitors.index_of[anchor] for anchor in settings.anchors)
+        self._anchor_recheck_s = max(
             (a.interval_s + a.fall * a.timeout_s + _REPORT_TRANSIT_S for a in settings.anchors),
             default=0.0,
         )
-        checked = {e.monitor for lb in settings.loadbalancers for e in lb.endpoints if has_anchors}
+        monitors = {e.monitor for lb in settings.loadbalancers for e in lb.endpoints if has_anchors}
         self.anchor_only_indexes = [
-            self._monitors.index_of[anchor] for anchor in settings.anchors if anchor not in checked
+            self._monitors.index_of[anchor] for anchor in settings.anchors if anchor not in monitors
         ]
         for agent in self.by_name.values():
             agent.is_isolated = agent.is_isolated and has_anchors
             if agent.report is not None:
-                agent.expires_mono = fresh_until(agent.report, agent.skew_s, self._age_s_max)
+                agent.expires_mono = report_expiry_mono(agent.report, agent.skew_s, self._age_s_max)
                 self._update_anchor_state(agent)
 
     def add_report(self, report: Report) -> bool:
@@ -220,7 +220,7 @@ class AgentTracker:
         agent = self.by_name.get(report.agent)
         if agent is None:
             return False
-        seen_mono = _seen_mono(report, agent.skew_s)
+        seen_mono = _report_created_mono(report, agent.skew_s)
         # An agent that reconnects resends its latest report. Accept that report even if it is older
         # than the last one recorded for the agent.
         has_reconnected = agent.report is not None and agent.report.cut_off
@@ -228,16 +228,16 @@ class AgentTracker:
         if is_older and not has_reconnected:
             return False
         if report.sent_wall is not None and not report.stored and report.age_s == 0.0:
-            agent.note_skew(report.arrived_wall - report.sent_wall)
+            agent.add_skew_sample(report.arrived_wall - report.sent_wall)
         self._note_changed_reasons(agent.report, report)
-        agent.failures.add_report(report, seen_mono)
-        had_votes = self._anchors and agent.report is not None and not agent.is_isolated
+        agent.first_failures.add_report(report, seen_mono)
+        had_votes = self._anchor_indexes and agent.report is not None and not agent.is_isolated
         old_votes = self.votes_of(agent) if had_votes else None
         agent.report, agent.seen_mono = report, max(seen_mono, agent.seen_mono)
         agent.votes_monitor_list = None
-        agent.expires_mono = fresh_until(report, agent.skew_s, self._age_s_max)
+        agent.expires_mono = report_expiry_mono(report, agent.skew_s, self._age_s_max)
         self._update_anchor_state(agent)
-        if self._anchors:
+        if self._anchor_indexes:
             self._mark_unconfirmed_failures(agent, old_votes, report.arrived_mono)
         if report.complete and report.arrived_mono < agent.expires_mono and not agent.is_isolated:
             agent.full_round_mono = report.arrived_mono
@@ -247,7 +247,7 @@ class AgentTracker:
         """Record the monitors that are still down or unknown, but for a different reason."""
         if old_report is None or old_report.monitors is not report.monitors:
             # The vote counts reveal every change here, except that a check is inconclusive.
-            self._reason_changed.update(
+            self._reason_change_monitors.update(
                 report.monitors.monitors[index]
                 for index, reason in report.reasons.items()
                 if reason.kind == "not-checked"
@@ -260,20 +260,20 @@ class AgentTracker:
             if old_reason == reason or not report.votes[index] == old_report.votes[index] != UP:
                 continue
             if old_reason is None or _without_ports(old_reason) != _without_ports(reason):
-                self._reason_changed.add(report.monitors.monitors[index])
+                self._reason_change_monitors.add(report.monitors.monitors[index])
 
     def first_failure_mono(self, monitor: Monitor) -> float | None:
         """Return when a monitor's current outage was first seen by an agent.
 
         Returns None unless most agents report that the monitor's check is failing.
         """
-        trackers = (agent.failures for agent in self.by_name.values() if agent.is_fresh)
+        trackers = (agent.first_failures for agent in self.by_name.values() if agent.is_fresh)
         return first_failure(trackers, monitor, len(self.by_name) // 2 + 1)
 
     def pop_changed_reasons(self) -> list[int]:
         """Return the indexes of the monitors whose failure reason changed since the last call."""
-        indexes = [self._monitors.index_of.get(monitor) for monitor in self._reason_changed]
-        self._reason_changed.clear()
+        indexes = [self._monitors.index_of.get(monitor) for monitor in self._reason_change_monitors]
+        self._reason_change_monitors.clear()
         return sorted(index for index in indexes if index is not None)
 
     def refresh(self, now: Now, on_change: Callable[[str, AgentState, Now], None]) -> list[bytes]:
@@ -284,8 +284,8 @@ class AgentTracker:
         self._refreshed_mono = now.mono
         votes: list[bytes] = []
         for name, agent in self.by_name.items():
-            for deadline in [deadline for deadline in agent.unconfirmed if deadline <= now.mono]:
-                del agent.unconfirmed[deadline]
+            for deadline in [deadline for deadline in agent.held_masks if deadline <= now.mono]:
+                del agent.held_masks[deadline]
             is_fresh = (
                 agent.report is not None and now.mono < agent.expires_mono and not agent.is_isolated
             )
@@ -295,10 +295,10 @@ class AgentTracker:
             if is_fresh:
                 votes.append(self.votes_of(agent))
         self._mark_suspects()
-        return self._votes_without_unconfirmed(now) if self._has_unconfirmed() else votes
+        return self._votes_without_unconfirmed(now) if self._has_unconfirmed_votes() else votes
 
-    def _has_unconfirmed(self) -> bool:
-        return any(agent.is_fresh and agent.unconfirmed for agent in self.by_name.values())
+    def _has_unconfirmed_votes(self) -> bool:
+        return any(agent.is_fresh and agent.held_masks for agent in self.by_name.values())
 
     def _mark_unconfirmed_failures(
         self, agent: AgentState, old_votes: bytes | None, now_mono: float
@@ -313,14 +313,14 @@ class AgentTracker:
         ``old_votes`` has the agent's previous votes, or is None if the agent could not reach any
         anchor.
         """
-        until_mono = now_mono + self._anchors_checked_s
+        deadline_mono = now_mono + self._anchor_recheck_s
         down_mask = _to_bitmask(self.votes_of(agent), _IS_DOWN)
         if old_votes is None:
-            agent.recovering_until_mono, agent.unconfirmed = until_mono, {}
-        masks = {deadline: votes & down_mask for deadline, votes in agent.unconfirmed.items()}
+            agent.recovering_until_mono, agent.held_masks = deadline_mono, {}
+        masks = {deadline: mask & down_mask for deadline, mask in agent.held_masks.items()}
         new_mask = down_mask & ~_to_bitmask(old_votes or b"", _IS_DOWN)
-        masks[until_mono] = masks.get(until_mono, 0) | new_mask
-        agent.unconfirmed = {deadline: votes for deadline, votes in masks.items() if votes}
+        masks[deadline_mono] = masks.get(deadline_mono, 0) | new_mask
+        agent.held_masks = {deadline: mask for deadline, mask in masks.items() if mask}
 
     def _votes_without_unconfirmed(self, now: Now) -> list[bytes]:
         """Return the votes of all agents with a current report, with doubtful "down" votes set to
@@ -334,7 +334,7 @@ class AgentTracker:
         up_mask = reduce(or_, (_to_bitmask(agent.votes, _IS_UP) for agent in fresh_agents), 0)
         votes = []
         for agent in fresh_agents:
-            unconfirmed_mask = reduce(or_, agent.unconfirmed.values(), 0)
+            unconfirmed_mask = reduce(or_, agent.held_masks.values(), 0)
             if not (agent.are_anchors_failing or now.mono < agent.recovering_until_mono):
                 unconfirmed_mask &= up_mask
             packed_votes = int.from_bytes(agent.votes) ^ unconfirmed_mask * (DOWN ^ UNKNOWN)
@@ -347,15 +347,15 @@ class AgentTracker:
         An agent that cannot has probably lost its network, and would vote every endpoint down. If
         the agent has not checked its anchors yet, as after a reload, its previous state is kept.
         """
-        if self._anchors:
+        if self._anchor_indexes:
             votes = self.votes_of(agent)
-            anchor_votes = {votes[index] for index in self._anchors}
+            anchor_votes = {votes[index] for index in self._anchor_indexes}
             if anchor_votes != {UNKNOWN}:
                 agent.is_isolated = UP not in anchor_votes
             report = agent.report
             agent.are_anchors_failing = report is not None and all(
                 votes[index] != UP or _reason(report, self._monitors, index)
-                for index in self._anchors
+                for index in self._anchor_indexes
             )
 
     def votes_of(self, agent: AgentState) -> bytes:
@@ -378,16 +378,16 @@ class AgentTracker:
             return
         self._last_compared_votes = votes
         fresh_agents = [agent for agent in self.by_name.values() if agent.is_fresh]
-        reporting_up = [agent for agent in fresh_agents if UP in agent.votes]
+        up_voters = [agent for agent in fresh_agents if UP in agent.votes]
         up_masks, downs = ([_to_bitmask(v, t) for v in votes.values()] for t in (_IS_UP, _IS_DOWN))
         for i, agent in enumerate(fresh_agents):
             down = agent.votes.count(DOWN)
-            agent.reports_all_down = bool(reporting_up and agent not in reporting_up and down > 1)
+            agent.reports_all_down = bool(up_voters and agent not in up_voters and down > 1)
             dissent = downs[i] & _union_of_others(up_masks, i) & ~_union_of_others(downs, i)
-            voted = down + agent.votes.count(UP)
-            agent.suspect = agent.reports_all_down or (down > 1 and dissent.bit_count() * 2 > voted)
+            total = down + agent.votes.count(UP)
+            agent.suspect = agent.reports_all_down or (down > 1 and dissent.bit_count() * 2 > total)
 
-    def discard_rounds(self) -> None:
+    def reset_full_rounds(self) -> None:
         """Forget that the agents have checked all endpoints, so that each must report a full round
         of checks again.
 
@@ -400,33 +400,33 @@ class AgentTracker:
         """Return how many agents have reported a full round of checks since ``since_mono``."""
         return sum(agent.full_round_mono >= since_mono for agent in self.by_name.values())
 
-    def next_expiry(self) -> float | None:
+    def next_expiry_mono(self) -> float | None:
         """Return the next time at which the vote count can change without a new report.
 
         That happens when an agent's report expires, or when its new "down" votes start to count
         because it has had time to recheck its anchors.
         """
-        fresh = [agent for agent in self.by_name.values() if agent.is_fresh]
-        confirmations = [deadline for agent in fresh for deadline in agent.unconfirmed]
-        confirmations += [agent.recovering_until_mono for agent in fresh if agent.unconfirmed]
-        deadlines = [deadline for deadline in confirmations if deadline > self._refreshed_mono]
-        return min([*(agent.expires_mono for agent in fresh), *deadlines], default=None)
+        voters = [agent for agent in self.by_name.values() if agent.is_fresh]
+        confirm_deadlines = [deadline for agent in voters for deadline in agent.held_masks]
+        confirm_deadlines += [agent.recovering_until_mono for agent in voters if agent.held_masks]
+        deadlines = [deadline for deadline in confirm_deadlines if deadline > self._refreshed_mono]
+        return min([*(agent.expires_mono for agent in voters), *deadlines], default=None)
 
-    def count(self, votes: Iterable[bytes]) -> VoteCount:
+    def tally_votes(self, votes: Iterable[bytes]) -> VoteCount:
         """Tally the ``votes`` that `refresh` returned into a majority state for each monitor."""
         tally = count_votes(votes, len(self._monitors), len(self.by_name))
-        return replace(tally, details=self.details())
+        return replace(tally, details=self.snapshot())
 
     def raw_vote_count(self, tally: VoteCount) -> VoteCount:
         """Return the tally ``tally``, but with the "down" votes that wait for the anchors."""
-        if not self._has_unconfirmed():
+        if not self._has_unconfirmed_votes():
             return tally
-        return self.count(agent.votes for agent in self.by_name.values() if agent.is_fresh)
+        return self.tally_votes(agent.votes for agent in self.by_name.values() if agent.is_fresh)
 
-    def details(self) -> VoteDetails:
+    def snapshot(self) -> VoteDetails:
         """Return an immutable snapshot of the fresh agents' votes and reports."""
-        fresh = [(a.votes, a.report) for a in self.by_name.values() if a.is_fresh and a.report]
-        return VoteDetails(self._monitors, tuple(fresh))
+        ballots = [(a.votes, a.report) for a in self.by_name.values() if a.is_fresh and a.report]
+        return VoteDetails(self._monitors, tuple(ballots))
 
 
 def _reason(report: Report, monitors: MonitorList, index: int) -> Reason | None:
@@ -470,57 +470,57 @@ class VoteCount:
     states: bytes = b""
     ups: bytes = b""
     downs: bytes = b""
-    agents: int = 0
+    agent_count: int = 0
     details: VoteDetails = field(default=VoteDetails(MonitorList(), ()), repr=False, compare=False)
 
     def verdict(self, index: int) -> Verdict:
-        return _verdict(self.states[index], self.ups[index], self.downs[index], self.agents)
+        return _verdict(self.states[index], self.ups[index], self.downs[index], self.agent_count)
 
     def has_result(self, index: int) -> bool:
         """Return whether any agent reports a result for this monitor, even an inconclusive one."""
-        return bool(self.ups[index] or self.downs[index] or self.details.why_inconclusive(index))
+        return bool(self.ups[index] or self.downs[index] or self.details.inconclusive_reason(index))
 
-    def changed_since(self, old_count: VoteCount) -> Iterable[int]:
+    def changed_indexes(self, old_count: VoteCount) -> Iterable[int]:
         """Return the indexes of the monitors whose vote counts differ from those in ``old_count``.
 
         If the number of agents has changed, all indexes are returned.
         """
         size = len(self.states)
-        if old_count.agents != self.agents:
+        if old_count.agent_count != self.agent_count:
             return range(size)
         if old_count.ups == self.ups and old_count.downs == self.downs:
             return ()
         # Compare as big integers, since a loop over ten thousand monitors would be too slow.
         diff_mask = 0
-        for new, old in ((self.ups, old_count.ups), (self.downs, old_count.downs)):
-            diff_mask |= int.from_bytes(new) ^ int.from_bytes(old[:size].ljust(size, b"\0"))
+        for new_counts, prev in ((self.ups, old_count.ups), (self.downs, old_count.downs)):
+            diff_mask |= int.from_bytes(new_counts) ^ int.from_bytes(prev[:size].ljust(size, b"\0"))
         return [match.start() for match in _NONZERO_BYTE.finditer(diff_mask.to_bytes(size))]
 
 
 @cache
-def _verdict(state: int, ups: int, downs: int, agents: int) -> Verdict:
-    return Verdict(VOTE_STATES[state], ups, downs, agents - ups - downs)
+def _verdict(state: int, ups: int, downs: int, agent_count: int) -> Verdict:
+    return Verdict(VOTE_STATES[state], ups, downs, agent_count - ups - downs)
 
 
 @cache
-def _majority_table(vote: int, agents: int) -> bytes:
+def _majority_table(vote: int, agent_count: int) -> bytes:
     """Return a translation table from a vote count to ``vote`` if a majority, else unknown."""
-    return bytes(vote if count * 2 > agents else UNKNOWN for count in range(256))
+    return bytes(vote if count * 2 > agent_count else UNKNOWN for count in range(256))
 
 
-def count_votes(votes: Iterable[bytes], size: int, agents: int) -> VoteCount:
-    """Tally the fresh agents' votes, each ``size`` bytes, among ``agents`` configured agents.
+def count_votes(votes: Iterable[bytes], size: int, agent_count: int) -> VoteCount:
+    """Tally the fresh agents' votes, each ``size`` bytes, among ``agent_count`` configured agents.
 
     Votes are one byte per monitor, so whole reports are added as big integers: 10,000 endpoints of
     five agents take a few hundred microseconds. A byte cannot overflow, since there are fewer than
     100 agents (`settings.AGENTS_MAX`).
     """
-    ups = downs = 0
+    up_sums = down_sums = 0
     for agent_votes in votes:
-        ups += int.from_bytes(agent_votes.translate(_IS_UP), "little")
-        downs += int.from_bytes(agent_votes.translate(_IS_DOWN), "little")
-    up_lanes, down_lanes = ups.to_bytes(size, "little"), downs.to_bytes(size, "little")
-    up_states = int.from_bytes(up_lanes.translate(_majority_table(UP, agents)), "little")
-    down_states = int.from_bytes(down_lanes.translate(_majority_table(DOWN, agents)), "little")
+        up_sums += int.from_bytes(agent_votes.translate(_IS_UP), "little")
+        down_sums += int.from_bytes(agent_votes.translate(_IS_DOWN), "little")
+    up_votes, down_votes = up_sums.to_bytes(size, "little"), down_sums.to_bytes(size, "little")
+    up_states = int.from_bytes(up_votes.translate(_majority_table(UP, agent_count)), "little")
+    down_states = int.from_bytes(down_votes.translate(_majority_table(DOWN, agent_count)), "little")
     states = (up_states | down_states).to_bytes(size, "little")
-    return VoteCount(states, up_lanes, down_lanes, agents)
+    return VoteCount(states, up_votes, down_votes, agent_count)

@@ -18,7 +18,7 @@ from dnslb.decide.selection.desired import choose_addresses
 from dnslb.decide.selection.first_publication import FirstPublication, wait_for_primary
 from dnslb.decide.selection.history import Failback, OutageRecovery, Replacements, missing_sources
 from dnslb.decide.selection.inputs import AddressCandidate, AddressHistory, SelectionInput
-from dnslb.decide.selection.overrides import OverrideHistory, overridden_removed
+from dnslb.decide.selection.overrides import OverrideHistory, overridden_removed_addresses
 from dnslb.decide.selection.result import DesiredAddresses
 from dnslb.decide.zones.registry import UnservedReason
 from dnslb.model.balancers.loadbalancer import LoadBalancer
@@ -36,7 +36,7 @@ class Evaluation(NamedTuple):
     states: AddressStates
     health_changes: Sequence[HealthChange]
     overall_state: LoadBalancerState
-    is_new: bool
+    awaits_first_health: bool
     """Whether health is unknown only because new addresses await their first checks or up-after."""
     is_replacement_overdue: bool
 
@@ -45,15 +45,15 @@ class Balancer:
     """The health states and the desired addresses of one load balancer.
 
     The controller calls `evaluate` whenever votes, overrides or DNS contents change, and at
-    ``due_mono``. A balancer never writes DNS; the planner compares ``desired`` with the zone. After
+    ``due_mono``. A balancer never writes DNS; the planner compares ``choice`` with the zone. After
     an exception or a configuration error the balancer is *frozen*: it keeps what is published until
     the next reload.
     """
 
-    def __init__(self, lb: LoadBalancer, indexes: tuple[int, ...]) -> None:
+    def __init__(self, lb: LoadBalancer, monitor_indexes: tuple[int, ...]) -> None:
         self.lb = lb
         self.zone: str | None = None
-        self.unserved: UnservedReason | None = None
+        self.dns_issue: UnservedReason | None = None
         """Why DNS does not serve this load balancer's records; None if no problem is known."""
         self.freeze_cause: str | type[Exception] | None = lb.fault or None
         """The configuration error or the kind of exception that froze the load balancer."""
@@ -61,7 +61,7 @@ class Balancer:
         """The status that the `BalancerListener` built from the last evaluation."""
 
         # The memory that carries over from one evaluation to the next.
-        self.health = BalancerHealth(lb, indexes)
+        self.health = BalancerHealth(lb, monitor_indexes)
         self.overrides = OverrideHistory()
         self._replacements = Replacements(lb)
         self._recovery = OutageRecovery()
@@ -77,7 +77,7 @@ class Balancer:
         # The results of the last evaluation.
         self.is_evaluated = False
         """Whether `evaluate` has run at least once."""
-        self.desired = DesiredAddresses()
+        self.choice = DesiredAddresses()
         self.healthy = self.unknown = NO_ADDRESSES
         self.excluded = NO_ADDRESSES
         """The addresses that are drained or forced down, including removed ones in DNS."""
@@ -85,7 +85,7 @@ class Balancer:
         """The excluded addresses that have recovered, and await manual failback."""
         self.relieved = NO_ADDRESSES
         """The healthy standbys that leave DNS because a previously published address recovered."""
-        self._removed: Collection[str] = ()
+        self._old_ips: Collection[str] = ()
         """The addresses that are no longer configured, but in DNS and not known to be down."""
         self.has_flap_history = False
         """Whether any address may have flap history that is worth storing."""
@@ -106,11 +106,11 @@ class Balancer:
     def passing_addresses(self) -> frozenset[str]:
         """The healthy addresses that pass all of their current checks."""
         states = zip(self.lb.endpoints, self.health.states, strict=True)
-        return self.healthy.difference(one.address for one, state in states if state != UP)
+        return self.healthy.difference(e.address for e, state in states if state != UP)
 
     def is_out_of_service(self, address: str) -> bool:
         """Return whether a published address is down, drained or foreign, and so must not stay."""
-        return not (address in self.healthy or address in self.unknown or address in self._removed)
+        return not (address in self.healthy or address in self.unknown or address in self._old_ips)
 
     @property
     def healthy_count(self) -> int:
@@ -123,54 +123,54 @@ class Balancer:
         is_healthy = self.view is not None and self.view.state == "healthy"
         return is_healthy and self.due_mono is None and not self.has_flap_history
 
-    def reconfigure(self, lb: LoadBalancer, indexes: tuple[int, ...]) -> bool:
+    def reconfigure(self, lb: LoadBalancer, monitor_indexes: tuple[int, ...]) -> bool:
         """Apply a reloaded configuration, and return whether anything changed."""
-        has_moved, self.health.indexes = indexes != self.health.indexes, indexes
+        is_reindexed, self.health.indexes = monitor_indexes != self.health.indexes, monitor_indexes
         if self.freeze_cause is None and (lb is self.lb or lb == self.lb):
-            return has_moved
+            return is_reindexed
         if self.is_evaluated:
             self._replacements.note_removed(self.lb, lb, self.unhealthy_addresses | self.excluded)
-        self._replacements.note_added(self.lb, lb, self.desired.awaited_addresses)
+        self._replacements.note_added(self.lb, lb, self.choice.awaited_addresses)
         self.health.reconfigure(lb)
         self.lb, self.freeze_cause = lb, lb.fault or None
         return True
 
-    def freeze(self, cause: str | type[Exception], published: tuple[str, ...] | None) -> None:
+    def freeze(self, cause: str | type[Exception], published_addrs: tuple[str, ...] | None) -> None:
         """Freeze the load balancer after an error, keeping what is published until a reload."""
         self.freeze_cause, self.due_mono = cause, None
-        self.desired = DesiredAddresses(published or (), "frozen")
+        self.choice = DesiredAddresses(published_addrs or (), "frozen")
 
     def evaluate(self, context: EvaluationContext) -> Evaluation:
         """Recompute the desired addresses, and when to evaluate again."""
         changes = self.health.update(context.votes, context.now)
         states = resolve_states(self.health, context)
         self._index_by_state(states.candidates)
-        if removed_addresses := overridden_removed(self.health, context):
+        if removed_addresses := overridden_removed_addresses(self.health, context):
             self.excluded |= removed_addresses
         self.has_flap_history = any(damper.has_history for damper in self.health.dampers.values())
-        self.overrides.update(self.health, states.overrides, context.published or ())
+        self.overrides.update(self.health, states.overrides, context.dns_addrs or ())
 
-        self._failback.note_failures(self.health, context)
+        self._failback.record_failures(self.health, context)
         history = self._update_history(context)
-        self._removed = history.removed
-        inputs = SelectionInput(self.lb.policy, states.candidates, context.published, history)
-        desired = choose_addresses(inputs)
-        self.first = None if context.owned else self.first or FirstPublication(context.now.mono)
+        self._old_ips = history.removed_addrs
+        inputs = SelectionInput(self.lb.policy, states.candidates, context.dns_addrs, history)
+        selection = choose_addresses(inputs)
+        self.first = None if context.owned_ips else self.first or FirstPublication(context.now.mono)
         if self.first is not None:
-            self.first.record(inputs, desired, self.health)
+            self.first.record(inputs, selection, self.health)
         forced = {a for a, override in self.overrides.active.items() if override.kind == "force-up"}
-        if forced.isdisjoint(desired.addresses):
-            pending_priorities = self._without_first_result(states.candidates)
-            desired = wait_for_primary(inputs, desired, pending_priorities, self.first, context)
-        self.desired, self.is_evaluated = desired, True
-        self.relieved = self._failback.find_relieved(states.candidates, desired.addresses, forced)
+        if forced.isdisjoint(selection.addresses):
+            pending_priorities = self._priorities_awaiting_result(states.candidates)
+            selection = wait_for_primary(inputs, selection, pending_priorities, self.first, context)
+        self.choice, self.is_evaluated = selection, True
+        self.relieved = self._failback.find_relieved(states.candidates, selection.addresses, forced)
 
-        self.overrides.forget_standbys(self.healthy, desired.addresses)
-        is_overdue = self._replacements.is_overdue(desired.awaited_addresses, context)
+        self.overrides.forget_standbys(self.healthy, selection.addresses)
+        is_overdue = self._replacements.is_overdue(selection.awaited_addresses, context)
         overall_state = self._overall_state(states.candidates)
-        is_new = overall_state == "unknown" and self._awaits_first_health(states, context)
+        is_initializing = overall_state == "unknown" and self._awaits_first_health(states, context)
         self.due_mono = context.due_mono if context.due_mono < math.inf else None
-        return Evaluation(inputs, states, changes, overall_state, is_new, is_overdue)
+        return Evaluation(inputs, states, changes, overall_state, is_initializing, is_overdue)
 
     def _index_by_state(self, candidates: Sequence[AddressCandidate]) -> None:
         self.healthy = _addresses_of([c for c in candidates if c.state == "healthy"])
@@ -185,27 +185,27 @@ class Balancer:
         """Track replacements and total outages, and return what they mean for the selection."""
         history, recovery = self._replacements.update(self.health, context), self._recovery
         if self.healthy:
-            recovery.on_some_healthy(self.lb, self.healthy, self.desired.addresses, context)
+            recovery.on_some_healthy(self.lb, self.healthy, self.choice.addresses, context)
         elif self.dampers and not self.unknown:
             withdrawn_s = recovery.on_all_down(self.lb.name, context)
             for address in self.health.wrong_role_addresses:
                 withdrawn_s.pop(address, None)
             history = history._replace(withdrawn_s=withdrawn_s)
-        return history._replace(recovering=recovery.recovering) if recovery.recovering else history
+        return history._replace(grace_ips=recovery.grace_ips) if recovery.grace_ips else history
 
-    def _without_first_result(self, candidates: Sequence[AddressCandidate]) -> dict[str, int]:
+    def _priorities_awaiting_result(self, candidates: Sequence[AddressCandidate]) -> dict[str, int]:
         """Return the priority of each address and discovery source that has had no result yet."""
-        unknown = (c for c in candidates if c.state == "unknown")
-        new = {c.address: c.priority for c in unknown if self.dampers[c.address].settled is None}
-        return new | missing_sources(self.lb)
+        unknowns = (c for c in candidates if c.state == "unknown")
+        tiers = {c.address: c.priority for c in unknowns if self.dampers[c.address].settled is None}
+        return tiers | missing_sources(self.lb)
 
     def _overall_state(self, candidates: Sequence[AddressCandidate]) -> LoadBalancerState:
         """Return the state of the load balancer as a whole, ignoring drained addresses."""
         if not self.healthy:
             return "unknown" if self.unknown or not candidates else "down"
         # The clients of a CNAME get only the selected target, so its health alone can be decisive.
-        is_target_unknown = self.lb.policy.is_cname and self.unknown & set(self.desired.addresses)
-        if self.unserved or is_target_unknown:
+        is_target_unknown = self.lb.policy.is_cname and self.unknown & set(self.choice.addresses)
+        if self.dns_issue or is_target_unknown:
             return "unknown"
         has_enough_healthy = 0 < self.lb.policy.enough <= len(self.healthy)
         is_healthy = has_enough_healthy or {c.state for c in candidates} <= {"healthy", "drained"}
@@ -216,7 +216,7 @@ class Balancer:
 
         The wait is not normal while a published address is down, or once results are overdue.
         """
-        if any(c.published and c.state == "unhealthy" for c in states.candidates):
+        if any(c.is_in_dns and c.state == "unhealthy" for c in states.candidates):
             return False
         if any(c.up_after_s for c in states.candidates):
             return True

@@ -79,11 +79,11 @@ class BalancerSet:
         """Queue the named load balancers for evaluation, ignoring names that are not configured."""
         self.queue.add(name for name in names if name in self.by_name)
 
-    def rebuild(self, settings: Settings, *, same_globals: bool) -> Iterator[None]:
+    def rebuild(self, settings: Settings, *, are_globals_unchanged: bool) -> Iterator[None]:
         """Create, update and remove `Balancer` objects to match the current settings.
 
-        ``same_globals`` is true if no setting changed apart from the load balancers. In that case,
-        a load balancer that is unchanged and idle is not evaluated again.
+        ``are_globals_unchanged`` is true if no setting changed apart from the load balancers. In
+        that case, a load balancer that is unchanged and idle is not evaluated again.
         """
         old_balancers, self.by_name = self.by_name, {}
         monitors = settings.monitors
@@ -96,7 +96,7 @@ class BalancerSet:
                 changed_names.append(lb.name)
             elif (
                 balancer.reconfigure(lb, indexes)
-                or not (same_globals and balancer.is_idle)
+                or not (are_globals_unchanged and balancer.is_idle)
                 or lb.name in self.queue
                 # Changes to other names can affect auto-detected checks.
                 or lb.visits.servers
@@ -105,7 +105,7 @@ class BalancerSet:
                 changed_names.append(lb.name)
             balancer.zone = self._zones.name_zones.get(lb.name)
             self.by_name[lb.name] = balancer
-            for index in {*indexes, *(monitors.index_of[one.monitor] for one in lb.removed)}:
+            for index in {*indexes, *(monitors.index_of[e.monitor] for e in lb.removed)}:
                 self._names_by_monitor[index].append(lb.name)
             yield
         self.flapped_names = {name: None for name in self.flapped_names if name in self.by_name}
@@ -117,7 +117,7 @@ class BalancerSet:
     def are_removed_checks_outdated(self, names: Iterable[str]) -> bool:
         """Return whether a removed address of these names has left DNS, or stays unchecked."""
         for name in names:
-            lb, desired = self.by_name[name].lb, self.by_name[name].desired
+            lb, desired = self.by_name[name].lb, self.by_name[name].choice
             kept_addresses = {*desired.addresses, *(endpoint.address for endpoint in lb.removed)}
             kept_addresses.intersection_update(self._store.owned_addresses(name) or ())
             if removed_endpoints(lb, lb, kept_addresses) != lb.removed:
@@ -133,12 +133,12 @@ class BalancerSet:
             if balancer is not None and address in balancer.dampers:
                 balancer.dampers[address].restore(flaps, self._store.guard_age_s(now), now.mono)
 
-    def discount_stall(self, seconds: float, now: Now) -> None:
-        """Exclude an event loop stall of ``seconds`` from all running `down-after` timers."""
+    def discount_stall(self, stall_s: float, now: Now) -> None:
+        """Exclude an event loop stall of ``stall_s`` from all running `down-after` timers."""
         for balancer in self.by_name.values():
             if balancer.due_mono is not None:
                 for damper in balancer.dampers.values():
-                    damper.discount_stall(seconds, now)
+                    damper.discount_stall(stall_s, now)
 
     def count_votes(self, now: Now) -> None:
         """Count the votes of the fresh reports, and queue the load balancers that they affect.
@@ -146,49 +146,49 @@ class BalancerSet:
         A changed failure reason also queues a load balancer, because the status shows the reason.
         """
         votes = self._agents.refresh(now, self._listener.on_agent_changed)
-        new_reasons = self._agents.pop_changed_reasons()
-        if votes == self._votes and not new_reasons:
+        new_reason_indexes = self._agents.pop_changed_reasons()
+        if votes == self._votes and not new_reason_indexes:
             return
         self._votes = votes
-        previous_count, self.vote_count = self.vote_count, self._agents.count(votes)
-        changed = {*self.vote_count.changed_since(previous_count), *new_reasons}
-        self.queue.add({name for index in changed for name in self._names_by_monitor[index]})
+        previous_count, self.vote_count = self.vote_count, self._agents.tally_votes(votes)
+        dirty_indexes = {*self.vote_count.changed_indexes(previous_count), *new_reason_indexes}
+        self.queue.add({name for index in dirty_indexes for name in self._names_by_monitor[index]})
 
-    def evaluate(self, now: Now, *, reads_zones: bool) -> Generator[None, None, list[str]]:
+    def run_pass(self, now: Now, *, reads_zones: bool) -> Generator[None, None, list[str]]:
         """Evaluate as many queued load balancers as fit into one pass, and return their names."""
         self._started_mono = min(self._started_mono, now.mono)
         self.queue.add(self.due_times.pop_due(now.mono))
-        names: list[str] = []
+        evaluated_names: list[str] = []
         has_healthy_changed = False
-        budget = _ENDPOINTS_PER_PASS
-        while self.queue and budget > 0:
+        endpoint_budget = _ENDPOINTS_PER_PASS
+        while self.queue and endpoint_budget > 0:
             balancer = self.by_name[self.queue.pop()]
-            names.append(balancer.lb.name)
-            budget -= len(balancer.lb.endpoints) + _LOADBALANCER_WEIGHT
+            evaluated_names.append(balancer.lb.name)
+            endpoint_budget -= len(balancer.lb.endpoints) + _LOADBALANCER_WEIGHT
             previously_healthy = balancer.healthy
-            balancer.view = self._evaluate_one(balancer, now, reads_zones)
+            balancer.view = self._evaluate_lb(balancer, now, reads_zones)
             has_healthy_changed |= balancer.healthy != previously_healthy
             has_withdrawn = reads_zones and bool(balancer.view.watched_ips)
             self._zones.note_withdrawn(balancer.lb.name, has_withdrawn=has_withdrawn)
             yield
         self._listener.on_pass_ended(has_healthy_changed, now)
-        return names
+        return evaluated_names
 
-    def _evaluate_one(self, balancer: Balancer, now: Now, reads_zones: bool) -> LoadBalancerView:
+    def _evaluate_lb(self, balancer: Balancer, now: Now, reads_zones: bool) -> LoadBalancerView:
         """Evaluate one load balancer, or freeze it if that fails, and return its new view."""
         name, decisions = balancer.lb.name, self._store.decisions
         self.due_times.put(name, float("inf"))
         owned_addresses = self._store.owned_addresses(name)
-        published = self._published_addresses(name, owned_addresses, reads_zones)
-        balancer.unserved = self._zones.not_served_reason(name) if reads_zones else None
-        if reads_zones and published is not None and balancer.freeze_cause is None:
-            decisions.remember_empty_sources(balancer.lb, (*published, *(owned_addresses or ())))
+        dns_addrs = self._published_addresses(name, owned_addresses, reads_zones)
+        balancer.dns_issue = self._zones.not_served_reason(name) if reads_zones else None
+        if reads_zones and dns_addrs is not None and balancer.freeze_cause is None:
+            decisions.remember_empty_sources(balancer.lb, (*dns_addrs, *(owned_addresses or ())))
         context = EvaluationContext(
             votes=self.vote_count,
             operator=self._store.operator,
             outages=decisions.guard.outages,
-            published=published,
-            owned=owned_addresses or (),
+            dns_addrs=dns_addrs,
+            owned_ips=owned_addresses or (),
             empty_sources=decisions.metadata.empty_sources(name),
             reads_zones=reads_zones,
             now=now,
@@ -196,12 +196,12 @@ class BalancerSet:
         )
         self._note_recently_removed(balancer, context)
         if balancer.freeze_cause is not None:
-            balancer.freeze(balancer.freeze_cause, published)
+            balancer.freeze(balancer.freeze_cause, dns_addrs)
             return self._listener.frozen_view(balancer, context)
         try:
             view = self._listener.view(balancer, balancer.evaluate(context), context)
         except Exception as e:  # noqa: BLE001  the boundary of safety.md 4.8
-            balancer.freeze(type(e), published)
+            balancer.freeze(type(e), dns_addrs)
             self._listener.on_evaluation_failed(name, e, now)
             return self._listener.frozen_view(balancer, context)
         if reads_zones and balancer.lb.table:
@@ -219,26 +219,27 @@ class BalancerSet:
         lb, dampers, now = balancer.lb, balancer.dampers, context.now
         down = balancer.view.withdrawn_as_down if balancer.view else ()
         times = {**balancer.removed_while_down, **dict.fromkeys(down, now.wall + _REMOVED_WATCH_S)}
-        recent = {a: until for a, until in times.items() if until > now.wall and a not in dampers}
-        balancer.removed_while_down = recent
-        withdrawn = self._store.decisions.metadata.withdrawn
-        stored = (entry for t in lb.rtypes for entry in withdrawn.get(RRsetKey(lb.name, t), ()))
-        for address, until_wall in (*recent.items(), *stored):
+        expiries = {a: ts for a, ts in times.items() if ts > now.wall and a not in dampers}
+        balancer.removed_while_down = expiries
+        withdrawals = self._store.decisions.metadata.withdrawn
+        entries = (entry for t in lb.rtypes for entry in withdrawals.get(RRsetKey(lb.name, t), ()))
+        for address, until_wall in (*expiries.items(), *entries):
             if until_wall > now.wall and address not in dampers and rtype_of(address) in lb.rtypes:
                 context.recently_removed += (address,)
                 context.schedule_evaluation(now.mono + until_wall - now.wall + 1)
 
     def _published_addresses(
-        self, name: str, owned: tuple[str, ...] | None, reads_zones: bool
+        self, name: str, owned_ips: tuple[str, ...] | None, reads_zones: bool
     ) -> tuple[str, ...] | None:
         """Return the addresses in DNS at ``name``, as last read or written; None if unknown.
 
-        A follower does not read zones, so it uses ``owned``: the addresses that the leader stored.
+        A follower does not read zones, so it uses ``owned_ips``: the addresses that the leader
+        stored.
         """
         in_zone = self._zones.published_addresses(name)
         if reads_zones and self._zones.are_records_gone(name):
             return None
-        return in_zone if in_zone is not None and (reads_zones or owned is None) else owned
+        return in_zone if in_zone is not None and (reads_zones or owned_ips is None) else owned_ips
 
     def failing_for_s(self, change: ChangeView, now: Now) -> float | None:
         """Return the time since the first failed check of the addresses that a change withdraws."""
@@ -246,11 +247,11 @@ class BalancerSet:
         if change.cause != "health" or balancer is None or balancer.view is None:
             return None
         down_since = balancer.view.down_since
-        gone = (down_since.keys() & change.before).difference(change.after)
-        if not gone:
+        withdrawn_addresses = (down_since.keys() & change.before).difference(change.after)
+        if not withdrawn_addresses:
             return None
-        monitors = (one.monitor for one in balancer.lb.endpoints if one.address in gone)
-        fail_times = (at for at in map(self._agents.first_failure_mono, monitors) if at is not None)
+        monitors = (e.monitor for e in balancer.lb.endpoints if e.address in withdrawn_addresses)
+        fail_times = (t for t in map(self._agents.first_failure_mono, monitors) if t is not None)
         # If no agent reported when its check first failed, use the time of the down vote.
-        by_votes_s = now.wall - min(down_since[address] for address in gone)
+        by_votes_s = now.wall - min(down_since[address] for address in withdrawn_addresses)
         return max(now.mono - min(fail_times, default=now.mono - by_votes_s), 0.0)

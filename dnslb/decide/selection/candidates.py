@@ -49,53 +49,53 @@ class AddressStates:
 
 def resolve_states(health: BalancerHealth, context: EvaluationContext) -> AddressStates:
     """Return the state of each address."""
-    lb, operator, published = health.lb, context.operator, frozenset(context.published or ())
+    lb, operator, published_addrs = health.lb, context.operator, frozenset(context.dns_addrs or ())
     overrides = [find_override(operator, lb.name, e) for e in lb.endpoints if operator.overrides]
     usable_overrides = overrides
     if lb.policy.is_cname:
         # Even an override must not publish a target that does not resolve.
-        unresolved_targets = health.unresolved_targets(context.votes, published)
+        unresolved_targets = health.unresolved_targets(context.votes, published_addrs)
         usable_overrides = [
             None if o and o.kind == "force-up" and endpoint.address in unresolved_targets else o
             for o, endpoint in zip(overrides, lb.endpoints, strict=False)
         ]
-    unapproved = _needing_failback_approval(health, context) - published
-    candidates = _damped_health(health, usable_overrides, unapproved, context)
-    unknown = {c.address for c in candidates if c.state == "unknown"}
-    unchecked = health.unchecked_among(unknown, context.votes) if unknown else unknown
-    states = AddressStates(candidates, overrides, unchecked, {})
+    unapproved_addrs = _addresses_awaiting_approval(health, context) - published_addrs
+    candidates = _build_candidates(health, usable_overrides, unapproved_addrs, context)
+    unknown_ips = {c.address for c in candidates if c.state == "unknown"}
+    pending_ips = health.unchecked_among(unknown_ips, context.votes) if unknown_ips else unknown_ips
+    states = AddressStates(candidates, overrides, pending_ips, {})
     if lb.cordoned:
         _apply_cordons(lb, states)
-    if unapproved:
-        _standby_failback(lb, states, context.outages)
-    if overrides or unapproved:
+    if unapproved_addrs:
+        _auto_approve_standbys(lb, states, context.outages)
+    if overrides or unapproved_addrs:
         _apply_last_resort(states)
     return states
 
 
-def _damped_health(
+def _build_candidates(
     health: BalancerHealth,
     overrides: EndpointOverrides,
-    unapproved: Collection[str],
+    held_addrs: Collection[str],
     context: EvaluationContext,
 ) -> list[AddressCandidate]:
     """Advance each address's flap damper, and apply its overrides to the damped state."""
-    lb, votes, cordoned = health.lb, bytearray(health.states), dict(health.lb.cordoned)
-    published, now = frozenset(context.published or ()), context.now
+    lb, votes, cordoned_nodes = health.lb, bytearray(health.states), dict(health.lb.cordoned)
+    published_addresses, now = frozenset(context.dns_addrs or ()), context.now
     for position, override in enumerate(overrides):
         if override and override.kind == "force-up":
             votes[position] = UP
     candidates = []
     for entry in health.addresses:
-        address, damper, in_dns = entry.address, entry.damper, entry.address in published
-        own = [overrides[p] for p in entry.positions] if overrides else ()
-        kind = override.kind if own and (override := effective_override(own)) else None
+        address, damper, in_dns = entry.address, entry.damper, entry.address in published_addresses
+        commands = [overrides[p] for p in entry.positions] if overrides else ()
+        kind = override.kind if commands and (override := effective_override(commands)) else None
         priority, vote = entry.vote(lb, votes, is_forced_up=kind == "force-up")
         # A failure during an override or a cordon is planned, and does not count as a flap.
-        damper.set_state(vote, now, is_overridden=kind is not None or address in cordoned)
+        damper.set_state(vote, now, is_overridden=kind is not None or address in cordoned_nodes)
         if (due_mono := damper.settle(lb.policy, in_dns, now)) is not None:
             context.schedule_evaluation(due_mono)
-        state, last_resort = _overrides(damper.damped_state, kind, own, address in unapproved)
+        state, last_resort = _state_for(damper.damped_state, kind, commands, address in held_addrs)
         is_rising = state == "unknown" and vote == "up"
         wait_s = damper.up_after_s(lb.policy, now.mono) if is_rising else 0.0
         healthy_mono = damper.last_healthy_mono
@@ -105,29 +105,29 @@ def _damped_health(
     return candidates
 
 
-def _overrides(
-    health: DampedState, kind: str | None, own: EndpointOverrides, needs_approval: bool
+def _state_for(
+    health: DampedState, active_kind: str | None, overrides: EndpointOverrides, needs_approval: bool
 ) -> tuple[AddressState, LastResortReason | None]:
-    """Apply the ``kind`` of override in effect for an address; ``own`` has all of its overrides."""
-    if kind == "force-down":
+    """Apply the ``active_kind`` of override in effect for an address; ``overrides`` has all of its overrides."""
+    if active_kind == "force-down":
         return "forced-down", None
-    if kind == "force-up":
+    if active_kind == "force-up":
         return "healthy", None
-    if kind == "drain":
-        is_usable = health == "healthy" and all(o is None or o.has_last_resort for o in own)
+    if active_kind == "drain":
+        is_usable = health == "healthy" and all(o is None or o.has_last_resort for o in overrides)
         return "drained", "site-drained" if is_usable else None
     if health == "healthy" and needs_approval:
         return "drained", "awaiting-failback"
     return health, None
 
 
-def _needing_failback_approval(health: BalancerHealth, context: EvaluationContext) -> set[str]:
+def _addresses_awaiting_approval(health: BalancerHealth, context: EvaluationContext) -> set[str]:
     """Return the addresses that were withdrawn as unhealthy and need approval to return.
 
     This applies only with `failback = "manual"` (`safety.md` 4.12).
     """
     lb, operator, outages, now = health.lb, context.operator, context.outages, context.now
-    if not (awaiting_failback := outages.awaiting_failback(lb.name)):
+    if not (awaiting_failback := outages.addresses_awaiting_failback(lb.name)):
         return set()
     if lb.policy.failback != "manual":
         outages.allow_failback(lb.name, tuple(awaiting_failback))
@@ -136,7 +136,7 @@ def _needing_failback_approval(health: BalancerHealth, context: EvaluationContex
         # requirement normally stays, because a source such as Consul may omit an address only while
         # it is down.
         outages.allow_failback(lb.name, [a for a in awaiting_failback if a not in health.dampers])
-    awaiting_failback = outages.awaiting_failback(lb.name)
+    awaiting_failback = outages.addresses_awaiting_failback(lb.name)
     return {a for a in awaiting_failback if not is_approved(operator, failback_id(lb.name, a), now)}
 
 
@@ -154,7 +154,7 @@ def _apply_cordons(lb: LoadBalancer, states: AddressStates) -> None:
     ]
 
 
-def _standby_failback(lb: LoadBalancer, states: AddressStates, outages: OutageTracker) -> None:
+def _auto_approve_standbys(lb: LoadBalancer, states: AddressStates, outages: OutageTracker) -> None:
     """Let recovered standby addresses count as healthy without failback approval.
 
     While addresses of a better priority are healthy, the recovery of a standby changes nothing in
@@ -162,7 +162,7 @@ def _standby_failback(lb: LoadBalancer, states: AddressStates, outages: OutageTr
     """
     candidates = states.candidates
     best_priority = best_healthy_priority(candidates)
-    if lb.policy.is_cname and any(c.published and c.state == "healthy" for c in candidates):
+    if lb.policy.is_cname and any(c.is_in_dns and c.state == "healthy" for c in candidates):
         best_priority -= 1
     awaiting_failback = (c for c in candidates if c.last_resort == "awaiting-failback")
     standbys = {c.address for c in awaiting_failback if c.priority > best_priority}
@@ -182,5 +182,5 @@ def _apply_last_resort(states: AddressStates) -> None:
     if "healthy" in candidate_states:
         return
     for index, candidate in enumerate(states.candidates):
-        if candidate.last_resort and (candidate.published or "unknown" not in candidate_states):
+        if candidate.last_resort and (candidate.is_in_dns or "unknown" not in candidate_states):
             states.candidates[index] = candidate._replace(state="healthy")

@@ -19,9 +19,9 @@ class EvaluationContext:
     votes: VoteCount
     operator: OperatorState
     outages: OutageTracker
-    published: tuple[str, ...] | None
+    dns_addrs: tuple[str, ...] | None
     """The addresses in DNS; None if they have never been read."""
-    owned: Collection[str]
+    owned_ips: Collection[str]
     """The addresses that dnslb last wrote or adopted."""
     empty_sources: Collection[str]
     """`OwnedRRset.empty_sources` for this name."""
@@ -34,7 +34,7 @@ class EvaluationContext:
     recently_removed: tuple[str, ...] = ()
     """`LoadBalancerView.recently_removed`."""
 
-    def schedule_evaluation(self, mono: float) -> None:
-        """Schedule another evaluation, unless ``mono`` has passed or one is due earlier."""
-        if self.now.mono < mono < self.due_mono:
-            self.due_mono = mono
+    def schedule_evaluation(self, due_mono: float) -> None:
+        """Schedule another evaluation, unless ``due_mono`` has passed or one is due earlier."""
+        if self.now.mono < due_mono < self.due_mono:
+            self.due_mono = due_mono

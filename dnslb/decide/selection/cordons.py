@@ -45,11 +45,11 @@ def cordon_exemptions(
     exemptions: dict[str, CordonExemption] = {}
     for rtype, family in by_family(active_candidates).items():
         # A family that is entirely cordoned and already withdrawn stays out of DNS.
-        if any(c.published or c.address not in cordoned for c in family):
-            why = CordonExemption.NO_OTHER_IPV4 if rtype == "A" else CordonExemption.NO_OTHER_IPV6
-            exemptions |= dict.fromkeys(_last_resort(family, cordoned), why)
+        if any(c.is_in_dns or c.address not in cordoned for c in family):
+            cause = CordonExemption.NO_OTHER_IPV4 if rtype == "A" else CordonExemption.NO_OTHER_IPV6
+            exemptions |= dict.fromkeys(_last_resort(family, cordoned), cause)
     for group, minimum in required_minimums(policy, active_candidates, best_priority):
-        kept_addresses = _kept_for_minimum(group, cordoned.difference(exemptions), minimum)
+        kept_addresses = _addresses_for_minimum(group, cordoned.difference(exemptions), minimum)
         exemptions |= dict.fromkeys(kept_addresses, CordonExemption.MIN_PUBLISHED)
     return exemptions
 
@@ -64,23 +64,23 @@ def _last_resort(candidates: Sequence[AddressCandidate], cordoned: Collection[st
     uncordoned = [c for c in candidates if c.address not in cordoned]
     if any(c.state == "healthy" for c in uncordoned):
         return []
-    not_down = [c for c in candidates if c.address in cordoned and c.state != "unhealthy"]
-    if kept_addresses := [c.address for c in not_down if c.published]:
+    usable_candidates = [c for c in candidates if c.address in cordoned and c.state != "unhealthy"]
+    if kept_addresses := [c.address for c in usable_candidates if c.is_in_dns]:
         return kept_addresses
-    if any(c.state == "unknown" or (c.last_resort and c.published) for c in uncordoned):
+    if any(c.state == "unknown" or (c.last_resort and c.is_in_dns) for c in uncordoned):
         return []
-    return [c.address for c in not_down]
+    return [c.address for c in usable_candidates]
 
 
-def _kept_for_minimum(
-    group: Sequence[AddressCandidate], draining: Collection[str], minimum: int
+def _addresses_for_minimum(
+    group: Sequence[AddressCandidate], draining_addresses: Collection[str], minimum: int
 ) -> list[str]:
-    """Return the addresses in ``draining`` that stay in DNS so that ``minimum`` addresses serve.
+    """Return the addresses in ``draining_addresses`` that stay in DNS so that ``minimum`` addresses serve.
 
     Healthy addresses are kept before those of unknown health.
     """
     serving_candidates = [c for c in group if c.is_serving]
-    shortfall = minimum - sum(c.address not in draining for c in serving_candidates)
-    in_dns = [c for c in serving_candidates if c.address in draining and c.published]
-    in_dns.sort(key=lambda c: c.state != "healthy")
-    return [c.address for c in in_dns[: max(0, shortfall)]]
+    shortfall = minimum - sum(c.address not in draining_addresses for c in serving_candidates)
+    candidates = [c for c in serving_candidates if c.address in draining_addresses and c.is_in_dns]
+    candidates.sort(key=lambda c: c.state != "healthy")
+    return [c.address for c in candidates[: max(0, shortfall)]]

@@ -21,7 +21,7 @@ from typing import Literal
 
 from dnslb.decide.guard.total_outages import RECOVERY_GRACE_S, REPUBLISH_WINDOW_S
 from dnslb.decide.selection.inputs import AddressCandidate, SelectionInput, required_minimums
-from dnslb.decide.selection.result import DesiredAddresses, Rule, Why
+from dnslb.decide.selection.result import DesiredAddresses, RuleName, Why
 from dnslb.model.balancers.loadbalancer import ADDRESSES_MAX, rtype_of
 
 HealthCondition = Literal["some-healthy", "unknown", "all-down"]
@@ -30,14 +30,14 @@ SelectionRule = Callable[[SelectionInput, DesiredAddresses], DesiredAddresses]
 
 def choose_addresses(lb: SelectionInput) -> DesiredAddresses:
     """Return the addresses, or the CNAME target, to publish."""
-    condition, desired = _condition_of(lb), DesiredAddresses()
+    condition, selection = _health_condition(lb), DesiredAddresses()
     for rule, conditions in CNAME_RULES if lb.policy.is_cname else ADDRESS_RULES:
         if condition in conditions:
-            desired = rule(lb, desired)
-    return desired
+            selection = rule(lb, selection)
+    return selection
 
 
-def _condition_of(lb: SelectionInput) -> HealthCondition:
+def _health_condition(lb: SelectionInput) -> HealthCondition:
     if lb.healthy_priority < math.inf:
         return "some-healthy"
     if lb.history.missing_sources or any(c.state == "unknown" for c in lb.candidates):
@@ -55,50 +55,50 @@ def best_priority(lb: SelectionInput, _: DesiredAddresses) -> DesiredAddresses:
     that are in DNS, of every priority.
     """
     if lb.active_priority < lb.healthy_priority:
-        in_dns = tuple([c.address for c in lb.serving if c.published])
+        in_dns = tuple([c.address for c in lb.serving if c.is_in_dns])
         return DesiredAddresses(in_dns, "verdict").because(Why.BEST_PRIORITY_UNKNOWN, in_dns)
     addresses = tuple([c.address for c in lb.serving if c.priority == lb.active_priority])
     return DesiredAddresses(addresses, "verdict").because(Why.BEST_PRIORITY, addresses)
 
 
-def recovery_grace(lb: SelectionInput, desired: DesiredAddresses) -> DesiredAddresses:
+def recovery_grace(lb: SelectionInput, choice: DesiredAddresses) -> DesiredAddresses:
     """Keep the active priority's other addresses while they may recover from a total outage.
 
     Otherwise the first address that recovers would get the whole load (`safety.md` 4.9).
     """
-    if not lb.history.recovering:
-        return desired
-    recovering = set(lb.history.recovering).difference(desired.addresses, lb.excluded())
+    if not lb.history.grace_ips:
+        return choice
+    recovering_addrs = set(lb.history.grace_ips).difference(choice.addresses, lb.excluded())
     active_addresses = [c.address for c in lb.candidates if c.priority == lb.active_priority]
-    if not (kept := [address for address in active_addresses if address in recovering]):
-        return desired
-    addresses = lb.in_config_order((*desired.addresses, *kept))
-    return desired._replace(addresses=addresses, rule="recovery").because(Why.RECOVERY_GRACE, kept)
+    if not (addrs := [address for address in active_addresses if address in recovering_addrs]):
+        return choice
+    addresses = lb.in_config_order((*choice.addresses, *addrs))
+    return choice._replace(addresses=addresses, rule="recovery").because(Why.RECOVERY_GRACE, addrs)
 
 
-def min_published(lb: SelectionInput, desired: DesiredAddresses) -> DesiredAddresses:
+def min_published(lb: SelectionInput, choice: DesiredAddresses) -> DesiredAddresses:
     """Keep further addresses that are in DNS, healthy or not, until `min-published` is reached.
 
     This never adds an address to DNS, and never keeps one that is drained or forced down. Addresses
     of the active priority are kept first, and then the most recently healthy ones.
     """
-    chosen = frozenset(desired.addresses)
-    if len(chosen) == len(lb.candidates):
-        return desired
+    addrs = frozenset(choice.addresses)
+    if len(addrs) == len(lb.candidates):
+        return choice
 
     def rank(c: AddressCandidate) -> tuple[bool, float, int, str]:
-        return c.priority != lb.active_priority, -c.healthy_mono, c.priority, c.address
+        return c.priority != lb.active_priority, -c.last_healthy_mono, c.priority, c.address
 
-    kept: list[str] = []
+    ips: list[str] = []
     for group, minimum in required_minimums(lb.policy, lb.candidates, lb.active_priority):
-        unselected = [c for c in group if c.address not in chosen]
-        if (shortfall := minimum - (len(group) - len(unselected))) > 0:
-            eligible = [c for c in unselected if c.published and not c.is_excluded]
-            kept += [c.address for c in sorted(eligible, key=rank)[:shortfall]]
-    if not kept:
-        return desired
-    desired = desired._replace(addresses=lb.in_config_order((*chosen, *kept)), rule="min-published")
-    return desired.because(Why.MIN_PUBLISHED, kept)
+        other_candidates = [c for c in group if c.address not in addrs]
+        if (shortfall := minimum - (len(group) - len(other_candidates))) > 0:
+            eligible_candidates = [c for c in other_candidates if c.is_in_dns and not c.is_excluded]
+            ips += [c.address for c in sorted(eligible_candidates, key=rank)[:shortfall]]
+    if not ips:
+        return choice
+    choice = choice._replace(addresses=lb.in_config_order((*addrs, *ips)), rule="min-published")
+    return choice.because(Why.MIN_PUBLISHED, ips)
 
 
 def fail_static(lb: SelectionInput, _: DesiredAddresses) -> DesiredAddresses:
@@ -106,31 +106,31 @@ def fail_static(lb: SelectionInput, _: DesiredAddresses) -> DesiredAddresses:
 
     Addresses that are drained or forced down are withdrawn, unless no address would be left.
     """
-    kept_addresses = _without_excluded(lb, _current_records(lb))
+    kept_addresses = _without_excluded(lb, _current_addresses(lb))
     return DesiredAddresses(kept_addresses, "unknown").because(Why.FAIL_STATIC, kept_addresses)
 
 
-def keep_until_replaced(lb: SelectionInput, desired: DesiredAddresses) -> DesiredAddresses:
+def keep_until_replaced(lb: SelectionInput, choice: DesiredAddresses) -> DesiredAddresses:
     """Keep removed addresses while the health of a possible replacement is unknown.
 
     A replacement is a new address or a discovery source whose priority is at least as good as that
     of every healthy address (`safety.md` 4.10).
     """
-    if not (removed := [a for a in lb.history.removed if a not in desired.addresses]):
-        return desired
-    new, sources = lb.replacements(lb.healthy_priority)
+    if not (old_addrs := [a for a in lb.history.removed_addrs if a not in choice.addresses]):
+        return choice
+    new, sources = lb.pending_replacements(lb.healthy_priority)
     if not new:
-        removed = [a for a in removed if sources and a not in lb.history.dropped]
-    if not removed:
-        return desired
+        old_addrs = [a for a in old_addrs if sources and a not in lb.history.dropped_addresses]
+    if not old_addrs:
+        return choice
     if min((new | sources).values()) < lb.healthy_priority < math.inf:
         # The healthy addresses are only standbys of the replacement. Add none of them to DNS, where
         # they would probably stay for just a moment.
-        in_dns = tuple(a for a in desired.addresses if a in (lb.published or ()))
-        desired = DesiredAddresses(in_dns, desired.rule)
-    rule = "replacement" if desired.rule == "verdict" else desired.rule
-    desired = DesiredAddresses((*desired.addresses, *removed), rule, desired.reasons, tuple(new))
-    return desired.because(Why.AWAITING_REPLACEMENT, removed, sources)
+        in_dns = tuple(a for a in choice.addresses if a in (lb.dns_addrs or ()))
+        choice = DesiredAddresses(in_dns, choice.rule)
+    rule = "replacement" if choice.rule == "verdict" else choice.rule
+    choice = DesiredAddresses((*choice.addresses, *old_addrs), rule, choice.reasons, tuple(new))
+    return choice.because(Why.AWAITING_REPLACEMENT, old_addrs, sources)
 
 
 def when_all_down(lb: SelectionInput, _: DesiredAddresses) -> DesiredAddresses:
@@ -152,33 +152,33 @@ def when_all_down(lb: SelectionInput, _: DesiredAddresses) -> DesiredAddresses:
             return DesiredAddresses((), "none").because(Why.ALL_DOWN_POLICY)
         case "fallback" if lb.policy.fallback:
             return DesiredAddresses(lb.policy.fallback, "fallback").because(Why.ALL_DOWN_POLICY)
-    current_records = _current_records(lb)
+    current_records = _current_addresses(lb)
     if all(address in lb.history.withdrawn_s for address in current_records):
         # These are in DNS only because they were republished. Keep the removed addresses too, since
         # one of them may be the only address that still works.
-        current_records = tuple(dict.fromkeys((*current_records, *lb.history.removed)))
+        current_records = tuple(dict.fromkeys((*current_records, *lb.history.removed_addrs)))
     kept_addresses = _without_excluded(lb, current_records)
     return DesiredAddresses(kept_addresses, "keep").because(Why.ALL_DOWN_POLICY, kept_addresses)
 
 
-def republish_withdrawn(lb: SelectionInput, desired: DesiredAddresses) -> DesiredAddresses:
+def republish_withdrawn(lb: SelectionInput, choice: DesiredAddresses) -> DesiredAddresses:
     """If the records are kept, publish again the addresses that were withdrawn last.
 
     They must have been withdrawn as unhealthy at most `REPUBLISH_WINDOW_S` before the total outage,
     and not be drained or forced down (`safety.md` 4.9). This never mixes priorities that were
     not mixed before; see `_priorities_to_republish`.
     """
-    eligible = [c for c in lb.candidates if not c.is_excluded]
-    recent = {a for a, age_s in lb.history.withdrawn_s.items() if age_s <= REPUBLISH_WINDOW_S}
-    withdrawn = [c for c in eligible if c.address in recent and not c.published]
-    if desired.rule != "keep" or not withdrawn:
-        return desired
-    published_priorities = {c.priority for c in eligible if c.published}
-    priorities = _priorities_to_republish(lb, withdrawn, published_priorities)
-    if not (to_add := {c.address for c in withdrawn if c.priority in priorities}):
-        return desired
-    to_remove = lb.excluded() | {c.address for c in eligible if c.priority not in priorities}
-    addresses = lb.in_config_order([*(a for a in desired.addresses if a not in to_remove), *to_add])
+    candidates = [c for c in lb.candidates if not c.is_excluded]
+    recent_addrs = {a for a, age_s in lb.history.withdrawn_s.items() if age_s <= REPUBLISH_WINDOW_S}
+    withdrawn_candidates = [c for c in candidates if c.address in recent_addrs and not c.is_in_dns]
+    if choice.rule != "keep" or not withdrawn_candidates:
+        return choice
+    published_priorities = {c.priority for c in candidates if c.is_in_dns}
+    priorities = _priorities_to_republish(lb, withdrawn_candidates, published_priorities)
+    if not (to_add := {c.address for c in withdrawn_candidates if c.priority in priorities}):
+        return choice
+    to_remove = lb.excluded() | {c.address for c in candidates if c.priority not in priorities}
+    addresses = lb.in_config_order([*(a for a in choice.addresses if a not in to_remove), *to_add])
     reason = Why.REPUBLISHED if published_priorities <= priorities else Why.REPUBLISHED_OVER_STANDBY
     return DesiredAddresses(addresses, "keep").because(reason, to_add)
 
@@ -193,42 +193,42 @@ def _priorities_to_republish(
     the best of those ``withdrawn`` is used.
     """
     recent_window_s = lb.policy.up_after_s + RECOVERY_GRACE_S
-    latest = [c.priority for c in withdrawn if lb.history.withdrawn_s[c.address] <= recent_window_s]
-    if min(latest, default=math.inf) < min(published_priorities, default=math.inf):
-        return {min(latest)}
+    tiers = [c.priority for c in withdrawn if lb.history.withdrawn_s[c.address] <= recent_window_s]
+    if min(tiers, default=math.inf) < min(published_priorities, default=math.inf):
+        return {min(tiers)}
     return published_priorities or {min(c.priority for c in withdrawn)}
 
 
-def size_limit(lb: SelectionInput, desired: DesiredAddresses) -> DesiredAddresses:
+def size_limit(lb: SelectionInput, choice: DesiredAddresses) -> DesiredAddresses:
     """Keep `ADDRESSES_MAX` addresses of each family: healthy ones first, then those in DNS."""
     if len(lb.candidates) <= ADDRESSES_MAX:
-        return desired
-    healthy = {c.address for c in lb.candidates if c.state == "healthy"}
-    published = frozenset(lb.published or ())
-    ranked = sorted(desired.addresses, key=lambda a: (a not in healthy, a not in published))
+        return choice
+    healthy_addrs = {c.address for c in lb.candidates if c.state == "healthy"}
+    dns_addrs = frozenset(lb.dns_addrs or ())
+    ranking = sorted(choice.addresses, key=lambda a: (a not in healthy_addrs, a not in dns_addrs))
     excess_addresses: set[str] = set()
     for rtype in ("A", "AAAA"):
-        excess_addresses.update([a for a in ranked if rtype_of(a) == rtype][ADDRESSES_MAX:])
-    addresses = tuple(a for a in desired.addresses if a not in excess_addresses)
-    desired = desired._replace(addresses=addresses)
-    return desired.because(Why.SIZE_LIMIT, excess_addresses) if excess_addresses else desired
+        excess_addresses.update([a for a in ranking if rtype_of(a) == rtype][ADDRESSES_MAX:])
+    addresses = tuple(a for a in choice.addresses if a not in excess_addresses)
+    choice = choice._replace(addresses=addresses)
+    return choice.because(Why.SIZE_LIMIT, excess_addresses) if excess_addresses else choice
 
 
-def _current_records(lb: SelectionInput) -> tuple[str, ...]:
+def _current_addresses(lb: SelectionInput) -> tuple[str, ...]:
     """Return the addresses in DNS that are still configured, as an endpoint or as a fallback.
 
     If none of them is, return the other addresses in DNS, so that the name is not left empty.
     """
-    published = dict.fromkeys(lb.published or ())
-    configured = dict.fromkeys([*(c.address for c in lb.candidates), *lb.policy.fallback])
-    current_records = tuple(a for a in configured if a in published)
-    return current_records or tuple(a for a in published if a not in lb.history.failed)
+    published_addrs = dict.fromkeys(lb.dns_addrs or ())
+    configured_addrs = dict.fromkeys([*(c.address for c in lb.candidates), *lb.policy.fallback])
+    current_records = tuple(a for a in configured_addrs if a in published_addrs)
+    return current_records or tuple(a for a in published_addrs if a not in lb.history.failed_addrs)
 
 
 def _without_excluded(lb: SelectionInput, addresses: tuple[str, ...]) -> tuple[str, ...]:
     """Drop the addresses that are drained or forced down, unless none would be left."""
-    excluded = lb.excluded()
-    return tuple(a for a in addresses if a not in excluded) or addresses
+    excluded_addresses = lb.excluded()
+    return tuple(a for a in addresses if a not in excluded_addresses) or addresses
 
 
 ADDRESS_RULES: Sequence[tuple[SelectionRule, Sequence[HealthCondition]]] = (
@@ -254,29 +254,29 @@ def best_target(lb: SelectionInput, _: DesiredAddresses) -> DesiredAddresses:
     return DesiredAddresses((preferred_target(lb).address,), "verdict").because(Why.BEST_TARGET)
 
 
-def keep_target_until_replaced(lb: SelectionInput, desired: DesiredAddresses) -> DesiredAddresses:
+def keep_target_until_replaced(lb: SelectionInput, choice: DesiredAddresses) -> DesiredAddresses:
     """Keep a removed target while a replacement that is better than the selected one is unknown.
 
     Otherwise a standby would be published for just a moment.
     """
-    if not (removed_targets := lb.history.removed) or preferred_target(lb).state == "unknown":
-        return desired
-    new_targets, sources = lb.replacements(lb.active_priority - 1)
+    if not (removed_targets := lb.history.removed_addrs) or preferred_target(lb).state == "unknown":
+        return choice
+    new_targets, sources = lb.pending_replacements(lb.active_priority - 1)
     if not (new_targets or sources):
-        return desired
-    desired = DesiredAddresses(removed_targets, "replacement", awaited_addresses=tuple(new_targets))
-    return desired.because(Why.AWAITING_TARGET, removed_targets, sources)
+        return choice
+    choice = DesiredAddresses(removed_targets, "replacement", awaited_addresses=tuple(new_targets))
+    return choice.because(Why.AWAITING_TARGET, removed_targets, sources)
 
 
 def keep_target(lb: SelectionInput, _: DesiredAddresses) -> DesiredAddresses:
     """Leave the record unchanged, even if its target is drained, forced down or removed."""
-    rule: Rule = "unknown" if _condition_of(lb) == "unknown" else "keep"
-    return DesiredAddresses(lb.published or (), rule).because(Why.TARGET_KEPT)
+    rule: RuleName = "unknown" if _health_condition(lb) == "unknown" else "keep"
+    return DesiredAddresses(lb.dns_addrs or (), rule).because(Why.TARGET_KEPT)
 
 
 def preferred_target(lb: SelectionInput) -> AddressCandidate:
     """Return the target that `best_target` selects."""
-    return min(lb.serving, key=lambda c: (c.priority, not c.published))
+    return min(lb.serving, key=lambda c: (c.priority, not c.is_in_dns))
 
 
 CNAME_RULES: Sequence[tuple[SelectionRule, Sequence[HealthCondition]]] = (

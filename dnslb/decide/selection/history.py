@@ -10,7 +10,7 @@ from dnslb.decide.health.addresses import NO_ADDRESSES, BalancerHealth
 from dnslb.decide.health.removed_addresses import RemovedAddresses
 from dnslb.decide.selection.context import EvaluationContext
 from dnslb.decide.selection.inputs import AddressCandidate, AddressHistory
-from dnslb.decide.selection.overrides import overridden_removed
+from dnslb.decide.selection.overrides import overridden_removed_addresses
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 
 _REPLACEMENT_WINDOW_S = 600.0
@@ -27,7 +27,7 @@ class OutageRecovery:
     """
 
     def __init__(self) -> None:
-        self.recovering = NO_ADDRESSES
+        self.grace_ips = NO_ADDRESSES
         """The addresses that were published or desired when the grace period began."""
         self._until_mono: float | None = None
 
@@ -35,31 +35,31 @@ class OutageRecovery:
         """Begin or continue a total outage, and return `AddressHistory.withdrawn_s`."""
         self._until_mono = None
         began_mono = context.outages.begin_total_outage(name, context.now.mono)
-        withdrawn = failures.addresses if (failures := context.outages.failures_of(name)) else {}
-        return {address: max(0.0, began_mono - mono) for address, mono in withdrawn.items()}
+        withdrawn_at = failures.addresses if (failures := context.outages.failures_of(name)) else {}
+        return {address: max(0.0, began_mono - mono) for address, mono in withdrawn_at.items()}
 
     def on_some_healthy(
         self,
         lb: LoadBalancer,
-        healthy: Collection[str],
-        desired: Iterable[str],
+        healthy_addresses: Collection[str],
+        desired_addresses: Iterable[str],
         context: EvaluationContext,
     ) -> None:
         """Begin, continue or end the grace period; it ends early once `enough` are healthy.
 
-        ``desired`` has the addresses that the previous evaluation selected.
+        ``desired_addresses`` has the addresses that the previous evaluation selected.
         """
-        context.outages.record_recovered(lb.name, healthy)
+        context.outages.record_recovered(lb.name, healthy_addresses)
         failures, now_mono = context.outages.failures_of(lb.name), context.now.mono
-        if failures is not None and failures.down_since is not None:
+        if failures is not None and failures.outage_mono is not None:
             if self._until_mono is None:
-                self.recovering = frozenset(desired).union(context.published or ())
+                self.grace_ips = frozenset(desired_addresses).union(context.dns_addrs or ())
                 self._until_mono = now_mono + lb.policy.up_after_s + RECOVERY_GRACE_S
-            if now_mono < self._until_mono and not 0 < lb.policy.enough <= len(healthy):
+            if now_mono < self._until_mono and not 0 < lb.policy.enough <= len(healthy_addresses):
                 context.schedule_evaluation(self._until_mono)
                 return
             context.outages.end_total_outage(lb.name)
-        self.recovering, self._until_mono = NO_ADDRESSES, None
+        self.grace_ips, self._until_mono = NO_ADDRESSES, None
 
 
 class Failback:
@@ -69,24 +69,24 @@ class Failback:
     the guard's stored state.
     """
 
-    __slots__ = ("_failed", "_published", "_unwritten_failbacks")
+    __slots__ = ("_bad_ips", "_published_addrs", "_unwritten_failbacks")
 
     def __init__(self) -> None:
         # The configured addresses that are or have been in DNS.
-        self._published: tuple[str, ...] = ()
+        self._published_addrs: tuple[str, ...] = ()
         # Those of them that have failed, until they have recovered and their standbys have left.
-        self._failed = NO_ADDRESSES
+        self._bad_ips = NO_ADDRESSES
         # The addresses that were selected meanwhile and are not in DNS. A write may still add them.
         self._unwritten_failbacks = NO_ADDRESSES
 
-    def note_failures(self, health: BalancerHealth, context: EvaluationContext) -> None:
+    def record_failures(self, health: BalancerHealth, context: EvaluationContext) -> None:
         """Remember the previously published addresses that are unhealthy."""
         dampers, failures = health.dampers, context.outages.failures_of(health.lb.name)
-        withdrawn = failures.addresses if failures else ()
-        known = dampers.keys() & {*self._published, *(context.published or ()), *withdrawn}
-        self._published = tuple(known)
-        failed = {a for a in known if dampers[a].settled == "unhealthy"}
-        self._failed = frozenset(known & failed.union(self._failed, withdrawn)) or NO_ADDRESSES
+        outage_ips = failures.addresses if failures else ()
+        addrs = dampers.keys() & {*self._published_addrs, *(context.dns_addrs or ()), *outage_ips}
+        self._published_addrs = tuple(addrs)
+        bad_ips = {a for a in addrs if dampers[a].settled == "unhealthy"}
+        self._bad_ips = frozenset(addrs & bad_ips.union(self._bad_ips, outage_ips)) or NO_ADDRESSES
 
     def find_relieved(
         self, candidates: Sequence[AddressCandidate], desired: Iterable[str], forced: Iterable[str]
@@ -95,18 +95,18 @@ class Failback:
 
         The ``forced`` addresses count as healthy, but have not recovered.
         """
-        if not self._failed:
+        if not self._bad_ips:
             self._unwritten_failbacks = NO_ADDRESSES
             return NO_ADDRESSES
         healthy, selected = [c for c in candidates if c.state == "healthy"], set(desired)
-        recovered = self._failed.intersection(c.address for c in healthy).difference(forced)
-        failing_back = recovered & selected
-        best = min((c.priority for c in healthy if c.address in failing_back), default=math.inf)
-        standbys = {c.address for c in healthy if c.published and c.priority > best} - selected
-        unpublished = (c.address for c in healthy if not c.published)
-        self._unwritten_failbacks = (self._unwritten_failbacks | selected).intersection(unpublished)
+        recovered_addrs = self._bad_ips.intersection(c.address for c in healthy).difference(forced)
+        failing_back = recovered_addrs & selected
+        priority = min((c.priority for c in healthy if c.address in failing_back), default=math.inf)
+        standbys = {c.address for c in healthy if c.is_in_dns and c.priority > priority} - selected
+        absent_ips = (c.address for c in healthy if not c.is_in_dns)
+        self._unwritten_failbacks = (self._unwritten_failbacks | selected).intersection(absent_ips)
         has_standbys = standbys or self._unwritten_failbacks - selected
-        self._failed -= recovered - failing_back if has_standbys else recovered
+        self._bad_ips -= recovered_addrs - failing_back if has_standbys else recovered_addrs
         return frozenset(standbys) or NO_ADDRESSES
 
 
@@ -116,57 +116,57 @@ class Replacements:
     def __init__(self, lb: LoadBalancer) -> None:
         # The recently added addresses, and until when they count as replacements. That time is
         # infinite until the next `update`.
-        self._added, self._added_until_mono = frozenset(lb.addresses), math.inf
+        self._new_ips, self._added_until_mono = frozenset(lb.addresses), math.inf
         self._updated_mono = -math.inf
         self._overdue_mono = math.inf
         # None while no removed address is in DNS, to save memory.
-        self._removed: RemovedAddresses | None = None
+        self._removed_addresses: RemovedAddresses | None = None
 
-    def note_added(self, old_lb: LoadBalancer, new: LoadBalancer, awaited: Collection[str]) -> None:
-        """Record the addresses that ``new`` adds; the ``awaited`` ones remain replacements."""
-        previously_added = self._added if self._updated_mono < self._added_until_mono else awaited
-        addresses = frozenset(new.addresses)
+    def note_added(self, old_lb: LoadBalancer, lb: LoadBalancer, awaited: Collection[str]) -> None:
+        """Record the addresses that ``lb`` adds; the ``awaited`` ones remain replacements."""
+        previously_added = self._new_ips if self._updated_mono < self._added_until_mono else awaited
+        addresses = frozenset(lb.addresses)
         if added_addresses := addresses.difference(old_lb.addresses):
             self._added_until_mono = math.inf
-        self._added = addresses.intersection(previously_added) | added_addresses
+        self._new_ips = addresses.intersection(previously_added) | added_addresses
 
-    def note_removed(self, old: LoadBalancer, new: LoadBalancer, unwanted: Collection[str]) -> None:
-        """Record the addresses that ``new`` removes; ``unwanted`` ones await no replacement."""
-        if not set(new.addresses).issuperset(old.addresses):
-            self._removed = self._removed or RemovedAddresses()
-            self._removed.note_removal(old, new, unwanted)
+    def note_removed(self, old: LoadBalancer, lb: LoadBalancer, unwanted: Collection[str]) -> None:
+        """Record the addresses that ``lb`` removes; ``unwanted`` ones await no replacement."""
+        if not set(lb.addresses).issuperset(old.addresses):
+            self._removed_addresses = self._removed_addresses or RemovedAddresses()
+            self._removed_addresses.note_removal(old, lb, unwanted)
 
     def update(self, health: BalancerHealth, context: EvaluationContext) -> AddressHistory:
         """Return the addresses in DNS that are no longer configured, and what they wait for."""
-        lb, dampers, published = health.lb, health.dampers, context.published or ()
+        lb, dampers, dns_addrs = health.lb, health.dampers, context.dns_addrs or ()
         now_mono = self._updated_mono = context.now.mono
         self._added_until_mono = min(self._added_until_mono, now_mono + _REPLACEMENT_WINDOW_S)
-        unconfigured = [a for a in published if a not in dampers and a not in lb.policy.fallback]
-        if not (unconfigured or lb.removed):
+        removed_addrs = [a for a in dns_addrs if a not in dampers and a not in lb.policy.fallback]
+        if not (removed_addrs or lb.removed):
             # Until the records are known, the first read may still show a removed address.
-            if context.published is not None:
-                self._removed = None
+            if context.dns_addrs is not None:
+                self._removed_addresses = None
             return _NO_HISTORY if dampers else AddressHistory(missing_sources=missing_sources(lb))
-        removed = self._removed = self._removed or RemovedAddresses()
-        checked_addresses = {*unconfigured, *(endpoint.address for endpoint in lb.removed)}
-        removed.note_overridden(overridden_removed(health, context))
-        removed.update(lb, checked_addresses, context.votes, now_mono)
-        context.schedule_evaluation(removed.due_mono)
-        owned_addresses = [a for a in unconfigured if a in context.owned]
-        dropped = removed.dropped(lb, owned_addresses, context.empty_sources)
-        awaits_sources = not dampers or set(unconfigured).difference(removed.failed, dropped)
+        removals = self._removed_addresses = self._removed_addresses or RemovedAddresses()
+        checked_addresses = {*removed_addrs, *(endpoint.address for endpoint in lb.removed)}
+        removals.note_overridden(overridden_removed_addresses(health, context))
+        removals.update(lb, checked_addresses, context.votes, now_mono)
+        context.schedule_evaluation(removals.due_mono)
+        owned_addresses = [a for a in removed_addrs if a in context.owned_ips]
+        dropped_ips = removals.dropped_addresses(lb, owned_addresses, context.empty_sources)
+        awaits_sources = not dampers or set(removed_addrs).difference(removals.failed, dropped_ips)
         return AddressHistory(
-            removed=tuple(a for a in owned_addresses if a not in removed.failed),
-            new_addresses={a for a in self._added if dampers[a].settled is None},
+            removed_addrs=tuple(a for a in owned_addresses if a not in removals.failed),
+            new_addresses={a for a in self._new_ips if dampers[a].settled is None},
             missing_sources=missing_sources(lb) if awaits_sources else {},
-            dropped=dropped,
-            failed=() if set(unconfigured).isdisjoint(removed.healthy) else removed.failed,
+            dropped_addresses=dropped_ips,
+            failed_addrs=() if set(removed_addrs).isdisjoint(removals.up_ips) else removals.failed,
         )
 
-    def is_overdue(self, awaited: Collection[str], context: EvaluationContext) -> bool:
-        """Time the wait for the ``awaited`` replacements, and return whether it is too long."""
+    def is_overdue(self, awaited_addresses: Collection[str], context: EvaluationContext) -> bool:
+        """Time the wait for the ``awaited_addresses`` replacements, and return whether it is too long."""
         overdue_mono = min(self._overdue_mono, context.now.mono + _REPLACEMENT_WAIT_S_MAX)
-        self._overdue_mono = overdue_mono if awaited else math.inf
+        self._overdue_mono = overdue_mono if awaited_addresses else math.inf
         context.schedule_evaluation(self._overdue_mono)
         return context.now.mono >= self._overdue_mono
 

@@ -24,9 +24,9 @@ class AddressCandidate(NamedTuple):
     priority: int
     """A lower number is a better priority: 0 is the primary, and the others are standbys."""
     state: AddressState
-    published: bool
+    is_in_dns: bool
     """Whether the address is currently in DNS."""
-    healthy_mono: float
+    last_healthy_mono: float
     """When the address was last known to be healthy, on the monotonic clock."""
     last_resort: LastResortReason | None = None
     """If set, the state is "drained", or "healthy" while the address serves as the last resort."""
@@ -41,7 +41,7 @@ class AddressCandidate(NamedTuple):
     @property
     def is_serving(self) -> bool:
         """Whether the address is healthy, or of unknown health but in DNS: unknown is not down."""
-        return self.state == "healthy" or (self.state == "unknown" and self.published)
+        return self.state == "healthy" or (self.state == "unknown" and self.is_in_dns)
 
 
 class AddressHistory(NamedTuple):
@@ -51,9 +51,9 @@ class AddressHistory(NamedTuple):
     """For each address that was withdrawn as unhealthy and has not recovered, how many seconds
     before the current total outage it was withdrawn. Empty unless all addresses are down.
     """
-    recovering: Collection[str] = ()
+    grace_ips: Collection[str] = ()
     """During the grace period after a total outage, the addresses that were in DNS at its end."""
-    removed: tuple[str, ...] = ()
+    removed_addrs: tuple[str, ...] = ()
     """The addresses that dnslb published, and that are still in DNS but no longer configured.
 
     Those that are down, or were drained or forced down at their removal, are not included.
@@ -65,9 +65,9 @@ class AddressHistory(NamedTuple):
 
     It is empty if DNS has nothing that these sources could be expected to replace.
     """
-    dropped: Collection[str] = ()
-    """The addresses in ``removed`` that do not wait for ``missing_sources``."""
-    failed: Collection[str] = ()
+    dropped_addresses: Collection[str] = ()
+    """The addresses in ``removed_addrs`` that do not wait for ``missing_sources``."""
+    failed_addrs: Collection[str] = ()
     """The addresses that are no longer configured and have failed, while another one is healthy."""
 
 
@@ -78,13 +78,13 @@ class SelectionInput:
         self,
         policy: Policy,
         candidates: Sequence[AddressCandidate],
-        published: tuple[str, ...] | None,
+        dns_addrs: tuple[str, ...] | None,
         history: AddressHistory,
     ) -> None:
         self.policy = policy
         self.candidates = candidates
         """The addresses in the order of the configuration."""
-        self.published = published
+        self.dns_addrs = dns_addrs
         """All addresses in DNS, whether configured or not; None if they have never been read."""
         self.history = history
         self.serving = [c for c in candidates if c.is_serving]
@@ -102,14 +102,14 @@ class SelectionInput:
         positions = {c.address: index for index, c in enumerate(self.candidates)}
         return tuple(sorted(addresses, key=lambda address: positions.get(address, len(positions))))
 
-    def replacements(self, priority_max: float) -> tuple[dict[str, int], dict[str, int]]:
+    def pending_replacements(self, priority_max: float) -> tuple[dict[str, int], dict[str, int]]:
         """Return what might yet replace a removed address, at ``priority_max`` or better.
 
         These are the new, unpublished addresses of unknown health, and the discovery sources that
         have no result yet. Both come with their priorities.
         """
         new_addresses, sources = self.history.new_addresses, self.history.missing_sources
-        unknown = [c for c in self.candidates if c.state == "unknown" and not c.published]
+        unknown = [c for c in self.candidates if c.state == "unknown" and not c.is_in_dns]
         eligible = [c for c in unknown if c.address in new_addresses and c.priority <= priority_max]
         addresses = {c.address: c.priority for c in eligible}
         return addresses, {source: p for source, p in sources.items() if p <= priority_max}

@@ -25,41 +25,41 @@ def find_pause(
     return None
 
 
-def find_override(operator: OperatorState, lb: str, endpoint: Endpoint) -> Override | None:
+def find_override(operator_state: OperatorState, lb: str, endpoint: Endpoint) -> Override | None:
     """Return the override that applies to an endpoint, or None.
 
     A drain or force-down whose check is gone applies to every endpoint with its address, and the
     strictest override wins. Any of these takes precedence over an override of the site. Overrides
     of endpoints with an auto-detected check are stored under their address.
     """
-    overrides = operator.overrides
+    overrides = operator_state.overrides
     override = overrides.get((lb, endpoint.id)) or overrides.get((lb, endpoint.address))
     if override is not None and override.kind == "force-up" and override.match == "nothing":
         override = None  # It is stored under the address, and was set for another check.
-    for other in operator.by_address.get((lb, endpoint.address), ()):
-        if other.match != "check" and (override is None or _outranks(other, override)):
-            override = other
+    for candidate in operator_state.by_address.get((lb, endpoint.address), ()):
+        if candidate.match != "check" and (override is None or _outranks(candidate, override)):
+            override = candidate
     if override is not None or not endpoint.site:
         return override
-    site = to_subject(endpoint.site)
-    return overrides.get((lb, site)) or overrides.get((ANY_SCOPE, site))
+    site_subject = to_subject(endpoint.site)
+    return overrides.get((lb, site_subject)) or overrides.get((ANY_SCOPE, site_subject))
 
 
-def _outranks(orphan: Override, own: Override) -> bool:
-    """Return whether a drain or force-down whose check is gone takes precedence over ``own``."""
-    if own.kind == "force-up":
+def _outranks(orphan: Override, override: Override) -> bool:
+    """Return whether a drain or force-down whose check is gone takes precedence over ``override``."""
+    if override.kind == "force-up":
         # Releases up to 0.4.0 left the drain stored when a force-up of the new check followed it.
         # Such a drain is stale, and therefore "returned".
-        return orphan.match != "returned" or orphan.created_wall > own.created_wall
-    is_stricter = orphan.kind == "force-down" or own.has_last_resort > orphan.has_last_resort
-    return own.kind == "drain" and is_stricter
+        return orphan.match != "returned" or orphan.created_wall > override.created_wall
+    is_stricter = orphan.kind == "force-down" or override.has_last_resort > orphan.has_last_resort
+    return override.kind == "drain" and is_stricter
 
 
-def overridden_removed(health: BalancerHealth, context: EvaluationContext) -> set[str]:
+def overridden_removed_addresses(health: BalancerHealth, context: EvaluationContext) -> set[str]:
     """Return the addresses in DNS that are no longer configured, and are drained or forced down."""
     overrides, name = context.operator.by_address, health.lb.name
-    published = (context.published or ()) if overrides else ()
-    return {a for a in published if (name, a) in overrides and a not in health.dampers}
+    published_addresses = (context.dns_addrs or ()) if overrides else ()
+    return {a for a in published_addresses if (name, a) in overrides and a not in health.dampers}
 
 
 def effective_override(overrides: EndpointOverrides) -> Override | None:
@@ -68,11 +68,11 @@ def effective_override(overrides: EndpointOverrides) -> Override | None:
     One endpoint that is forced down takes the whole address down. An address is forced up only when
     all of its endpoints are. Otherwise, one drained endpoint drains it.
     """
-    kinds = [override.kind if override else None for override in overrides]
+    override_kinds = [override.kind if override else None for override in overrides]
     for kind in ("force-down", "drain"):
-        if kind in kinds:
-            return overrides[kinds.index(kind)]
-    return overrides[0] if kinds and None not in kinds else None
+        if kind in override_kinds:
+            return overrides[override_kinds.index(kind)]
+    return overrides[0] if override_kinds and None not in override_kinds else None
 
 
 class OverrideHistory:
@@ -86,7 +86,7 @@ class OverrideHistory:
         self.ended: dict[str, Override] = {}
 
     def update(
-        self, health: BalancerHealth, overrides: EndpointOverrides, published: Sequence[str]
+        self, health: BalancerHealth, overrides: EndpointOverrides, published_addrs: Sequence[str]
     ) -> None:
         """Record ``overrides``, which has the override of each endpoint or is empty.
 
@@ -101,13 +101,13 @@ class OverrideHistory:
                 self.active[entry.address] = override
             elif override := previous_overrides.get(entry.address):
                 was_forced_up, is_up = override.kind == "force-up", entry.damper.state == "up"
-                if was_forced_up == (entry.address in published) and was_forced_up != is_up:
+                if was_forced_up == (entry.address in published_addrs) and was_forced_up != is_up:
                     self.ended[entry.address] = override
 
-    def forget_standbys(self, healthy: frozenset[str], desired: Collection[str]) -> None:
+    def forget_standbys(self, healthy_addrs: frozenset[str], desired_ips: Collection[str]) -> None:
         """Forget the ended overrides of healthy addresses that stay out of DNS anyway.
 
         The end of such an override is not the cause of a later failover to the address.
         """
-        for address in healthy.difference(desired) if self.ended else ():
+        for address in healthy_addrs.difference(desired_ips) if self.ended else ():
             self.ended.pop(address, None)

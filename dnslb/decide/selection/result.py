@@ -9,7 +9,7 @@ from collections.abc import Collection
 from enum import Enum, auto
 from typing import Literal, NamedTuple
 
-Rule = Literal[
+RuleName = Literal[
     "verdict",
     "min-published",
     "recovery",
@@ -50,7 +50,7 @@ class SelectionReason(NamedTuple):
     subjects: Collection[str] = ()
     sources: Collection[str] = ()
     """The discovery sources for which removed addresses wait."""
-    selected: tuple[str, ...] = ()
+    addrs: tuple[str, ...] = ()
     """The selection after this step."""
 
 
@@ -59,7 +59,7 @@ class DesiredAddresses(NamedTuple):
 
     addresses: tuple[str, ...] = ()
     """The addresses in the order of the configuration."""
-    rule: Rule = "unknown"
+    rule: RuleName = "unknown"
     reasons: tuple[SelectionReason, ...] = ()
     awaited_addresses: tuple[str, ...] = ()
     """The new addresses of unknown health, for which removed addresses stay in DNS."""
@@ -83,5 +83,5 @@ class DesiredAddresses(NamedTuple):
         """Map each of ``addresses`` that is not selected to the step that left it out."""
         effects: dict[str, Why] = {}
         for reason in self.reasons:
-            effects = {a: effects.get(a, reason.why) for a in addresses.difference(reason.selected)}
+            effects = {a: effects.get(a, reason.why) for a in addresses.difference(reason.addrs)}
         return effects

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 from dnslb.model.balancers.loadbalancer import share_of
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.state.stored_state import Member
+from dnslb.model.state.stored_state import LbAddress
 
 
 class SiteFailures:
@@ -19,20 +19,20 @@ class SiteFailures:
     one more site, which is never exempt.
     """
 
-    def __init__(self, settings: Settings, failed_members: set[Member]) -> None:
+    def __init__(self, settings: Settings, failed_members: set[LbAddress]) -> None:
         self._settings = settings
         self._failed_members = failed_members
 
-    def add(self, members: Iterable[Member]) -> None:
+    def add(self, members: Iterable[LbAddress]) -> None:
         self._failed_members.update(members)
 
     def failed_site(self) -> str | None:
         """Return the site that is exempt from the withdrawal limit, or None."""
-        sizes, share = self._settings.site_sizes, self._settings.guard.max_withdraw_total
+        sizes, share = self._settings.site_address_counts, self._settings.guard.max_withdraw_total
         lost = Counter(map(self._settings.site_of, self._failed_members))
         worst_site = max(sorted(lost), key=lost.__getitem__, default="")
-        others = sizes.keys() - {worst_site}
-        if not (worst_site and others and share > 0):
+        peers = sizes.keys() - {worst_site}
+        if not (worst_site and peers and share > 0):
             return None
-        are_others_within_limit = all(lost[site] <= share_of(share, sizes[site]) for site in others)
+        are_others_within_limit = all(lost[site] <= share_of(share, sizes[site]) for site in peers)
         return worst_site if are_others_within_limit else None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dnslb.decide.events_and_actions import Commit
 from dnslb.decide.state.store_client import StoreClient
-from dnslb.decide.state.undeclared_names import UNDECLARED
+from dnslb.decide.state.undeclared_names import KEY_PREFIX
 from dnslb.model.balancers.discovered_names import DECLARED, table_of
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, Target
 from dnslb.model.current_time import Now
@@ -15,7 +15,7 @@ from dnslb.model.state.stored_state import RecordDiscovered
 _COMMIT_RETRY_S = 5.0
 
 
-class DiscoveredEndpoints:
+class DiscoveryTracker:
     """Tracks discovered endpoints and commits their changes to the store.
 
     A result takes effect only once it is stored, so that all members check and publish the same
@@ -27,10 +27,10 @@ class DiscoveredEndpoints:
         self.targets: DiscoveredTargets = {}
         self._unstored_targets: dict[str, tuple[Target, ...]] = {}
         self._last_compared_settings: Settings | None = None
-        self._ticket: int | None = None
+        self._commit_ticket: int | None = None
         self._not_before_mono = float("-inf")
 
-    def add(self, targets: DiscoveredTargets) -> None:
+    def queue_targets(self, targets: DiscoveredTargets) -> None:
         """Queue the latest results of one or more discovery sources for storing."""
         self._unstored_targets.update(targets)
 
@@ -53,7 +53,7 @@ class DiscoveredEndpoints:
         is_cleanup_due = settings is not self._last_compared_settings and store.may_delete_unused
         if not (is_cleanup_due or self._unstored_targets or store.undeclared.obsolete_keys):
             return []
-        if self._ticket is not None or now.mono < self._not_before_mono:
+        if self._commit_ticket is not None or now.mono < self._not_before_mono:
             return []
         changes: dict[str, tuple[Target, ...] | None] = {
             source: targets or None
@@ -63,14 +63,14 @@ class DiscoveredEndpoints:
         if is_cleanup_due:
             self._last_compared_settings = settings
             owned_sources = {DECLARED + plain_name(key.name) for key in store.decisions.owned}
-            unused = self.targets.keys() - owned_sources
-            changes |= dict.fromkeys(sorted(s for s in unused if not _is_configured(s, settings)))
+            orphans = self.targets.keys() - owned_sources
+            changes |= dict.fromkeys(sorted(s for s in orphans if not _is_configured(s, settings)))
         self._unstored_targets.clear()
         changes |= store.undeclared.changes_for(changes, settings, now)
         if not changes:
             return []
         commit = store.propose(RecordDiscovered(changes))
-        self._ticket = commit.ticket
+        self._commit_ticket = commit.ticket
         return [commit]
 
     def on_commit_ended(self, ticket: int, failed_at: Now | None = None) -> bool:
@@ -79,9 +79,9 @@ class DiscoveredEndpoints:
         ``failed_at`` is the current time if the commit failed, and otherwise None. A failed commit
         is not repeated; the next discovery result is stored instead.
         """
-        if self._ticket != ticket:
+        if self._commit_ticket != ticket:
             return False
-        self._ticket = None
+        self._commit_ticket = None
         if failed_at is not None:
             self._last_compared_settings = None
             self._not_before_mono = failed_at.mono + _COMMIT_RETRY_S
@@ -91,4 +91,4 @@ class DiscoveredEndpoints:
 def _is_configured(source: str, settings: Settings) -> bool:
     if source.startswith(DECLARED):
         return table_of(source.removeprefix(DECLARED), settings.name_tables) is not None
-    return source.startswith(UNDECLARED) or source in settings.endpoint_sources
+    return source.startswith(KEY_PREFIX) or source in settings.endpoint_sources

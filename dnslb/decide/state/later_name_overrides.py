@@ -41,29 +41,29 @@ def overrides_for_later_names(overrides: Overrides, settings: Settings) -> Itera
     These are the copies, and each original whose `Override.covered` changes. That list is emptied
     once no name has the address, or a newer command was given for it.
     """
-    inheritable = sorted((o for o in overrides.values() if o.covered), key=lambda o: o.created_wall)
-    newest = {override.address: override for override in inheritable}
-    keys = _keys_by_address(set(newest), settings) if newest else {}
+    originals = sorted((o for o in overrides.values() if o.covered), key=lambda o: o.created_wall)
+    last_by_ip = {override.address: override for override in originals}
+    keys_by_address = _keys_by_address(set(last_by_ip), settings) if last_by_ip else {}
     # A load balancer with a configuration error may still have the address.
-    is_complete = not any(lb.fault for lb in settings.loadbalancers)
-    for override in inheritable:
-        is_unused = is_complete and not keys[override.address]
-        if is_unused or override.kind == "force-up" or override is not newest[override.address]:
+    is_config_complete = not any(lb.fault for lb in settings.loadbalancers)
+    for override in originals:
+        is_unused = is_config_complete and not keys_by_address[override.address]
+        if is_unused or override.kind == "force-up" or override is not last_by_ip[override.address]:
             yield replace(override, covered=())
             continue
-        covered = set(override.covered)
-        if later := [key for key in keys[override.address] if key[0] not in covered]:
-            yield replace(override, covered=tuple(sorted(covered.union(lb for lb, _ in later))))
-            yield from _override_copies(override, later, overrides, settings)
+        lb_names = set(override.covered)
+        if new_keys := [key for key in keys_by_address[override.address] if key[0] not in lb_names]:
+            yield replace(override, covered=tuple(sorted(lb_names.union(lb for lb, _ in new_keys))))
+            yield from _override_copies(override, new_keys, overrides, settings)
 
 
 def _keys_by_address(addresses: set[str], settings: Settings) -> dict[str, list[tuple[str, str]]]:
-    keys: dict[str, list[tuple[str, str]]] = {address: [] for address in addresses}
+    keys_by_address: dict[str, list[tuple[str, str]]] = {address: [] for address in addresses}
     for lb in settings.loadbalancers:
         for endpoint in lb.endpoints:
-            if endpoint.address in keys:
-                keys[endpoint.address].append(override_key(lb, endpoint))
-    return keys
+            if endpoint.address in keys_by_address:
+                keys_by_address[endpoint.address].append(override_key(lb, endpoint))
+    return keys_by_address
 
 
 def _override_copies(

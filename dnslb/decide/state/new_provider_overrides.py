@@ -34,8 +34,8 @@ def providers_by_name(settings: Settings, names: Iterable[str]) -> dict[str, dic
     """
     by_dns_name: dict[str, dict[str, str]] = {plain_name(name): {} for name in names}
     for name in settings.by_name:
-        if (providers := by_dns_name.get(plain_name(name))) is not None:
-            providers[settings.provider_of(name).name] = name
+        if (lb_by_provider := by_dns_name.get(plain_name(name))) is not None:
+            lb_by_provider[settings.provider_of(name).name] = name
     return by_dns_name
 
 
@@ -49,7 +49,7 @@ def inherited_overrides(
     have records owned by dnslb, whether or not they are still configured.
     """
     providers = providers_by_name(settings, (lb for lb, _ in overrides))
-    has_absent_provider = {plain_name(name) for name in owned if name not in settings.by_name}
+    names_missing_provider = {plain_name(name) for name in owned if name not in settings.by_name}
     originals: dict[tuple[str, str], Override] = {}
     copies: dict[tuple[str, str], Override] = {}
     # Apply the overrides oldest first, so that the newest wins, as if the new provider had been
@@ -58,29 +58,29 @@ def inherited_overrides(
         if override.kind == "force-up":
             continue
         dns_name = plain_name(override.lb)
-        present, decided = providers[dns_name], set(override.decided_for)
+        lb_names, decided = providers[dns_name], set(override.decided_for)
         must_record = False
         if not decided:
             # Older releases did not store which providers an override covers, so assume that it
             # covers the current ones. If a provider of this name is currently removed from the
             # configuration, store that assumption now, so that the provider inherits the override
             # when it is added back.
-            decided = {p for p, name in present.items() if name in owned or name == override.lb}
-            must_record = bool(decided) and dns_name in has_absent_provider
-        targets = {
+            decided = {p for p, name in lb_names.items() if name in owned or name == override.lb}
+            must_record = bool(decided) and dns_name in names_missing_provider
+        provider_by_key = {
             (name, subject): provider
-            for provider, name in present.items()
+            for provider, name in lb_names.items()
             if provider not in decided and name != override.lb
             for subject in _same_server_targets(override, settings.by_name[name], settings)
         }
-        if targets or must_record:
-            covered_providers = tuple(sorted({*decided, *targets.values()}))
+        if provider_by_key or must_record:
+            covered_providers = tuple(sorted({*decided, *provider_by_key.values()}))
             originals[override.key] = replace(override, decided_for=covered_providers)
-        for name, subject in targets:
+        for name, subject in provider_by_key:
             existing_override = overrides.get((name, subject))
             if existing_override is None or existing_override.created_wall < override.created_wall:
                 copy = replace(override, lb=name, endpoint=subject, covered=())
-                copies[copy.key] = replace(copy, decided_for=tuple(sorted({*decided, *present})))
+                copies[copy.key] = replace(copy, decided_for=tuple(sorted({*decided, *lb_names})))
     return tuple((originals | copies).values())
 
 
@@ -89,24 +89,22 @@ def _same_server_targets(override: Override, lb: LoadBalancer, settings: Setting
 
     ``override`` belongs to the load balancer with the same DNS name at another provider.
     """
-    if override.endpoint in _subjects(lb):
+    if override.endpoint in _override_subjects(lb):
         return [override.endpoint]
-    origin = settings.by_name.get(override.lb)
-    origin_subjects = {override.endpoint} if origin is None else _subjects(origin)
+    origin_lb = settings.by_name.get(override.lb)
+    origin_subjects = {override.endpoint} if origin_lb is None else _override_subjects(origin_lb)
     labels = set()
-    if origin is not None and override.endpoint not in origin_subjects:
-        labels = {one.label for one in origin.endpoints if one.address == override.target}
+    if origin_lb is not None and override.endpoint not in origin_subjects:
+        labels = {e.label for e in origin_lb.endpoints if e.address == override.target}
     else:
         # A site override is not an endpoint id, so parsing it fails and nothing matches.
         with contextlib.suppress(InvalidValue):
             labels = {Endpoint.from_id(encode_subject(override.endpoint)).label}
-    same = (decode_subject(endpoint.id) for endpoint in lb.endpoints if endpoint.label in labels)
+    matches = (decode_subject(endpoint.id) for endpoint in lb.endpoints if endpoint.label in labels)
     by_address = [override.endpoint] if override.target in lb.addresses else []
-    return [subject for subject in same if subject not in origin_subjects] + by_address
+    return [subject for subject in matches if subject not in origin_subjects] + by_address
 
 
-def _subjects(lb: LoadBalancer) -> set[str]:
+def _override_subjects(lb: LoadBalancer) -> set[str]:
     """Return everything in a load balancer that an override can name."""
-    return {
-        subject for one in lb.endpoints for subject in (one.id, one.address, to_subject(one.site))
-    }
+    return {subject for e in lb.endpoints for subject in (e.id, e.address, to_subject(e.site))}

@@ -22,7 +22,7 @@ Slewing moves the clock by up to 1.8 s per hour, and an hour can pass between tw
 _TOLERANCE_S = 1.0
 
 OverrideOrPause = Override | Pause
-_Period = tuple[float, float]
+_ValidityPeriod = tuple[float, float]
 """The creation and expiry time of an override.
 
 Copies of the override that other providers inherited have the same pair.
@@ -39,14 +39,14 @@ class OverrideExpiry:
         self._last_reading: Now | None = None
         self.clock_trusted_boot = 0.0
         """The boot time from which the wall clock is trusted."""
-        self._operator = OperatorState()
-        self._expires_boot: dict[_Period, float] = {}
+        self._operator_state = OperatorState()
+        self._expires_boot: dict[_ValidityPeriod, float] = {}
 
     def detect_clock_step(self, now: Now) -> float:
         """Return by how many seconds the wall clock was stepped since the last call, or 0."""
-        last, self._last_reading = self._last_reading, now
-        jump_s = 0.0 if last is None else (now.wall - last.wall) - (now.boot - last.boot)
-        if last is not None and abs(jump_s) < CLOCK_STEP_S_MIN:
+        prev, self._last_reading = self._last_reading, now
+        jump_s = 0.0 if prev is None else (now.wall - prev.wall) - (now.boot - prev.boot)
+        if prev is not None and abs(jump_s) < CLOCK_STEP_S_MIN:
             return 0.0
         self.clock_trusted_boot = now.boot + CLOCK_TRUST_DELAY_S
         return jump_s
@@ -56,11 +56,11 @@ class OverrideExpiry:
 
         ``is_first_load`` means that they predate this process, so their elapsed time is unknown.
         """
-        old_operator, self._operator = self._operator, operator
+        old_operator, self._operator_state = self._operator_state, operator
         if operator.overrides is old_operator.overrides and operator.pauses is old_operator.pauses:
             return
         old_periods, periods = set(_periods(old_operator)), set(_periods(operator))
-        self._expires_boot = {one: at for one, at in self._expires_boot.items() if one in periods}
+        self._expires_boot = {key: ts for key, ts in self._expires_boot.items() if key in periods}
         for created_wall, expires_wall in periods - old_periods if not is_first_load else ():
             lifetime_s, remaining_s = expires_wall - created_wall, expires_wall - now.wall
             # Another member may have set the creation and expiry times, and its clock may differ
@@ -79,6 +79,6 @@ class OverrideExpiry:
         return max(entry.expires_wall - now.wall, expires_boot - now.boot, 0.0)
 
 
-def _periods(operator: OperatorState) -> Iterator[_Period]:
+def _periods(operator: OperatorState) -> Iterator[_ValidityPeriod]:
     entries: list[OverrideOrPause] = [*operator.overrides.values(), *operator.pauses.values()]
-    return ((one.created_wall, one.expires_wall) for one in entries if one.expires_wall is not None)
+    return ((e.created_wall, e.expires_wall) for e in entries if e.expires_wall is not None)

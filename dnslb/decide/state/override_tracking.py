@@ -28,32 +28,32 @@ from dnslb.model.state.decision_settings import Settings
 
 def rematched_overrides(overrides: Overrides, settings: Settings) -> Iterator[Override]:
     """Yield the overrides whose `Override.match` or related fields are outdated, updated."""
-    untracked = (one for one in overrides.values() if one.kind == "force-up" and not one.match)
-    forced_wall = {(override.lb, override.target): override.created_wall for override in untracked}
-    for one in overrides.values():
+    force_ups = (o for o in overrides.values() if o.kind == "force-up" and not o.match)
+    forced_wall = {(override.lb, override.target): override.created_wall for override in force_ups}
+    for item in overrides.values():
         # An earlier release stored this override, or a later force-up of its address.
-        is_old = not one.match or one.created_wall < forced_wall.get((one.lb, one.target), 0.0)
-        if (updated_override := _rematch_override(one, settings, is_old=is_old)) != one:
+        is_old = not item.match or item.created_wall < forced_wall.get((item.lb, item.target), 0.0)
+        if (updated_override := _rematch_override(item, settings, is_legacy=is_old)) != item:
             yield updated_override
 
 
-def _rematch_override(one: Override, settings: Settings, *, is_old: bool) -> Override:
-    lb = settings.by_name.get(one.lb)
-    if lb and not one.first_checks and one.endpoint in lb.checks_by_address:
-        one = replace(one, first_checks=lb.checks_by_address[one.endpoint])
-    lbs = settings.loadbalancers if one.lb == ANY_SCOPE else [lb] if lb else []
-    match: OverrideMatch = next(filter(None, (_match_in(each, one) for each in lbs)), "nothing")
+def _rematch_override(entry: Override, settings: Settings, *, is_legacy: bool) -> Override:
+    lb = settings.by_name.get(entry.lb)
+    if lb and not entry.first_checks and entry.endpoint in lb.checks_by_address:
+        entry = replace(entry, first_checks=lb.checks_by_address[entry.endpoint])
+    lbs = settings.loadbalancers if entry.lb == ANY_SCOPE else [lb] if lb else []
+    match: OverrideMatch = next(filter(None, (_find_match(item, entry) for item in lbs)), "nothing")
     # While the endpoints are unknown, the address is not known to be absent.
-    if lb and (lb.fault or (lb.missing and not lb.found)) and one.target not in lb.addresses:
-        return one if match == "nothing" else replace(one, match=match)
-    if is_old and match != "check" and one.kind != "force-up" and one.site is None:
-        return replace(one, is_stale=True, match="returned" if match == "address" else match)
-    return one if match == one.match else replace(one, match=match)
+    if lb and (lb.fault or (lb.missing and not lb.found)) and entry.target not in lb.addresses:
+        return entry if match == "nothing" else replace(entry, match=match)
+    if is_legacy and match != "check" and entry.kind != "force-up" and entry.site is None:
+        return replace(entry, is_stale=True, match="returned" if match == "address" else match)
+    return entry if match == entry.match else replace(entry, match=match)
 
 
-def _match_in(lb: LoadBalancer, override: Override) -> OverrideMatch | None:
+def _find_match(lb: LoadBalancer, override: Override) -> OverrideMatch | None:
     if override.site is not None:
-        return "check" if override.site in lb.sites.values() else None
+        return "check" if override.site in lb.site_by_ip.values() else None
     if (checks := lb.checks_by_address.get(override.target)) is None:
         return None
     if override.is_stale:

@@ -34,7 +34,7 @@ class RecordMetadata:
         self._attributes = {
             key: rrset.attributes for key, rrset in owned.items() if rrset.attributes is not UNSET
         }
-        self.old_ttls = {key: one.old_ttl for key, one in owned.items() if one.old_ttl is not UNSET}
+        self.old_ttls = {key: rr.old_ttl for key, rr in owned.items() if rr.old_ttl is not UNSET}
         self.withdrawn = {
             key: rrset.withdrawn for key, rrset in owned.items() if rrset.withdrawn is not UNSET
         }
@@ -54,18 +54,18 @@ class RecordMetadata:
         """Return a name's addresses that have not been healthy since a team changed their path."""
         return {address for address, digest in self._passed_paths.get(name, ()) if not digest}
 
-    def note_paths(self, lb: LoadBalancer, passing: Container[str]) -> list[RRsetKey]:
+    def record_paths(self, lb: LoadBalancer, passing_addresses: Container[str]) -> list[RRsetKey]:
         """Update `OwnedRRset.passed_paths` for ``lb``, and return the affected keys."""
         stored_paths = self._passed_paths.get(lb.name, ())
         table_paths = {pattern.monitor.path for source in lb.sources for pattern in source.patterns}
-        paths: dict[str, list[str]] = {}
+        paths_by_ip: dict[str, list[str]] = {}
         for endpoint in lb.endpoints:
             if endpoint.monitor.path not in table_paths:
-                paths.setdefault(endpoint.address, []).append(endpoint.monitor.path)
+                paths_by_ip.setdefault(endpoint.address, []).append(endpoint.monitor.path)
         old_digests, new_digests = dict(stored_paths), {}
-        for address in lb.addresses if stored_paths or paths else ():
-            digest = digest_of(paths[address], 4).hex() if address in paths else None
-            if address not in passing and digest != old_digests.get(address):
+        for address in lb.addresses if stored_paths or paths_by_ip else ():
+            digest = digest_of(paths_by_ip[address], 4).hex() if address in paths_by_ip else None
+            if address not in passing_addresses and digest != old_digests.get(address):
                 new_digests[address] = ""
             elif digest:
                 new_digests[address] = digest
@@ -78,37 +78,37 @@ class RecordMetadata:
         """Return `OwnedRRset.empty_sources` for a name."""
         return self._empty_sources.get(name, ())
 
-    def note_empty_sources(self, lb: LoadBalancer, published: Iterable[str]) -> list[RRsetKey]:
+    def note_empty_sources(self, lb: LoadBalancer, published_ips: Iterable[str]) -> list[RRsetKey]:
         """Update `empty_sources` for ``lb``, and return the affected keys.
 
         No source is added while an unlisted address is published, because it may be replacing it.
         """
-        old_sources, empty = self.empty_sources(lb.name), {source.place for source in lb.missing}
-        if empty and not {*lb.addresses, *lb.policy.fallback}.issuperset(published):
-            empty.intersection_update(old_sources)
-        if empty == set(old_sources):
+        old_sources, sources = self.empty_sources(lb.name), {source.place for source in lb.missing}
+        if sources and not {*lb.addresses, *lb.policy.fallback}.issuperset(published_ips):
+            sources.intersection_update(old_sources)
+        if sources == set(old_sources):
             return []
-        if empty:
-            self._empty_sources[lb.name] = tuple(sorted(empty))
+        if sources:
+            self._empty_sources[lb.name] = tuple(sorted(sources))
         else:
             del self._empty_sources[lb.name]
         return _keys_at(lb.name)
 
-    def note_ttl(self, change: Change, wall: float) -> None:
+    def record_cache_expiries(self, change: Change, wall: float) -> None:
         """Remember the TTL that a planned change lowers and the addresses that it withdraws.
 
         Those that have run out are forgotten.
         """
-        withdrawn = {a: until for a, until in self.withdrawn.pop(change.key, ()) if until > wall}
+        expiries = {a: ts for a, ts in self.withdrawn.pop(change.key, ()) if ts > wall}
         old_ttl = self.old_ttls.pop(change.key, OldTtl())
         if (old_rrset := change.before) is not None:
             expiry = max(wall + max(old_rrset.ttl, old_ttl.served_ttl), old_ttl.until_wall)
             # Round up to a minute, so that planning a change again rarely needs another commit.
             until_wall = 60.0 * math.ceil((expiry + _PROPAGATION_S_MAX) / 60)
-            gone = set(old_rrset.values).difference(change.after.values if change.after else ())
-            withdrawn |= {address: max(until_wall, withdrawn.get(address, 0.0)) for address in gone}
-        if withdrawn:
-            self.withdrawn[change.key] = tuple(sorted(withdrawn.items()))
+            ips = set(old_rrset.values).difference(change.after.values if change.after else ())
+            expiries |= {address: max(until_wall, expiries.get(address, 0.0)) for address in ips}
+        if expiries:
+            self.withdrawn[change.key] = tuple(sorted(expiries.items()))
         if change.before and change.after and change.before.ttl > change.after.ttl:
             old_ttl = replace(old_ttl, served_ttl=max(old_ttl.served_ttl, change.before.ttl))
         if old_ttl.served_ttl or old_ttl.until_wall > wall:
@@ -118,17 +118,17 @@ class RecordMetadata:
         """Copy an RRset's withdrawn addresses to the others at its name, and return their keys."""
         if key not in self.withdrawn:
             return []
-        others = [sibling for sibling in _keys_at(key.name) if sibling != key and sibling in owned]
-        for sibling in others:
+        keys = [sibling for sibling in _keys_at(key.name) if sibling != key and sibling in owned]
+        for sibling in keys:
             # Sorting puts the latest time of an address last, where it wins.
             merged_expiries = dict(sorted((*self.withdrawn.get(sibling, ()), *self.withdrawn[key])))
             self.withdrawn[sibling] = tuple(merged_expiries.items())
-        return others
+        return keys
 
-    def note_released(self, key: RRsetKey, ttl: int) -> None:
+    def record_released(self, key: RRsetKey, ttl: int) -> None:
         """Keep the withdrawn addresses of an RRset at a name that dnslb gives up."""
-        withdrawn = self.withdrawn.get(key, ())
-        self.released += tuple(ReleasedAddress(key.name, a, ttl, expiry) for a, expiry in withdrawn)
+        expiries = self.withdrawn.get(key, ())
+        self.released += tuple(ReleasedAddress(key.name, a, ttl, expiry) for a, expiry in expiries)
 
     def assign_released_carrier(self, owned: Iterable[RRsetKey], wall: float) -> list[RRsetKey]:
         """Choose the RRset that stores the unexpired ``released``, and return the affected keys."""
@@ -136,10 +136,10 @@ class RecordMetadata:
         old_key, self._carrier = self._carrier, next(iter(owned), None) if self.released else None
         return [key for key in (old_key, self._carrier) if key is not None]
 
-    def with_attributes(self, change: Change, zone: ZoneState, configured: bool | None) -> Change:
+    def with_attributes(self, change: Change, zone: ZoneState, use_proxy: bool | None) -> Change:
         """Return ``change`` with the proxy setting and the attributes that new records need.
 
-        ``configured`` is the value of ``proxied`` in the load balancer's configuration. That value
+        ``use_proxy`` is the value of ``proxied`` in the load balancer's configuration. That value
         applies only while the name has no records, and is ignored if the name is remembered as
         proxied.
         """
@@ -150,9 +150,9 @@ class RecordMetadata:
             # operator has turned the proxy off.
             proxied = None
         elif (
-            configured is not None and not proxied and zone.rrsets.keys().isdisjoint(_keys_at(name))
+            use_proxy is not None and not proxied and zone.rrsets.keys().isdisjoint(_keys_at(name))
         ):
-            proxied = configured
+            proxied = use_proxy
         if proxied is None and not attributes:
             return change
         return replace(change, proxied=proxied, attributes=attributes)
@@ -170,27 +170,27 @@ class RecordMetadata:
         """Return the attributes of an RRset's present and withdrawn records."""
         return self._attributes.get(key, ())
 
-    def annotate(self, key: RRsetKey, owned: OwnedRRset) -> OwnedRRset:
-        """Return ``owned`` with everything that is remembered about it added, for storing."""
+    def with_metadata(self, key: RRsetKey, rrset: OwnedRRset) -> OwnedRRset:
+        """Return ``rrset`` with everything that is remembered about it added, for storing."""
         proxied, attributes = key.name in self._proxied or UNSET, self._attributes.get(key, UNSET)
         old_ttl = self.old_ttls.get(key, UNSET)
         empty_sources = self._empty_sources.get(key.name, UNSET)
-        absent = (entry for entry in self.withdrawn.get(key, ()) if entry[0] not in owned.newest)
-        withdrawn = tuple(absent) or UNSET
-        released = self.released if key == self._carrier else UNSET
-        stored_fields = (owned.proxied, owned.attributes, owned.old_ttl, owned.empty_sources)
+        entries = (entry for entry in self.withdrawn.get(key, ()) if entry[0] not in rrset.newest)
+        withdrawals = tuple(entries) or UNSET
+        released_ips = self.released if key == self._carrier else UNSET
+        stored_fields = (rrset.proxied, rrset.attributes, rrset.old_ttl, rrset.empty_sources)
         paths = self._passed_paths.get(key.name) or UNSET
-        new_fields = (proxied, attributes, old_ttl, empty_sources, withdrawn, released, paths)
-        if (*stored_fields, owned.withdrawn, owned.released, owned.passed_paths) == new_fields:
-            return owned
+        new_fields = (proxied, attributes, old_ttl, empty_sources, withdrawals, released_ips, paths)
+        if (*stored_fields, rrset.withdrawn, rrset.released, rrset.passed_paths) == new_fields:
+            return rrset
         return replace(
-            owned,
+            rrset,
             proxied=proxied,
             attributes=attributes,
             old_ttl=old_ttl,
             empty_sources=empty_sources,
-            withdrawn=withdrawn,
-            released=released,
+            withdrawn=withdrawals,
+            released=released_ips,
             passed_paths=paths,
         )
 
@@ -200,11 +200,11 @@ class RecordMetadata:
         self.withdrawn.pop(key, None)
         self._attributes.pop(key, None)
 
-    def note_proxied(
+    def record_proxied_names(
         self,
         rrsets: Iterable[RRset],
         proxied_names: AbstractSet[str],
-        owned: Mapping[RRsetKey, OwnedRRset],
+        owned_rrsets: Mapping[RRsetKey, OwnedRRset],
     ) -> list[RRsetKey]:
         """Remember which names of ``rrsets`` are proxied; return the keys of those that
         changed.
@@ -219,21 +219,21 @@ class RecordMetadata:
         for rrset in rrsets:
             name = rrset.key.name
             if (name in proxied_names) != (name in self._proxied) and (
-                name in proxied_names or _has_owned_value(rrset, owned)
+                name in proxied_names or _has_owned_value(rrset, owned_rrsets)
             ):
                 changed_names.add(name)
         self._proxied ^= changed_names
         return [key for name in sorted(changed_names) for key in _keys_at(name)]
 
-    def note_attributes(self, seen: Mapping[RRsetKey, RecordAttributes]) -> list[RRsetKey]:
+    def merge_attributes(self, attrs_by_key: Mapping[RRsetKey, RecordAttributes]) -> list[RRsetKey]:
         """Record the attributes that a provider has reported, and return the affected keys."""
         changed_keys = []
-        for key, current_attributes in sorted(seen.items()):
-            known = self.attributes(key)
-            if not set(current_attributes) <= set(known):
+        for key, current_attributes in sorted(attrs_by_key.items()):
+            entries = self.attributes(key)
+            if not set(current_attributes) <= set(entries):
                 values = dict(current_attributes)
-                withdrawn = [entry for entry in known if entry[0] not in values][-WITHDRAWN_MAX:]
-                self._attributes[key] = (*withdrawn, *current_attributes)
+                old_attrs = [entry for entry in entries if entry[0] not in values][-WITHDRAWN_MAX:]
+                self._attributes[key] = (*old_attrs, *current_attributes)
                 changed_keys.append(key)
         return changed_keys
 
@@ -242,11 +242,11 @@ def _keys_at(name: str) -> list[RRsetKey]:
     return [RRsetKey(name, rtype) for rtype in MANAGED_RTYPES]
 
 
-def _has_owned_value(rrset: RRset, owned: Mapping[RRsetKey, OwnedRRset]) -> bool:
+def _has_owned_value(rrset: RRset, owned_rrsets: Mapping[RRsetKey, OwnedRRset]) -> bool:
     """Return whether ``rrset`` contains a value that dnslb wrote.
 
     Also returns True if dnslb owns no records at that name.
     """
-    rrsets = [owned[key] for key in _keys_at(rrset.key.name) if key in owned]
-    known = {value for entry in rrsets for values in entry.possible_values for value in values}
-    return not rrsets or not known.isdisjoint(rrset.values)
+    rrsets = [owned_rrsets[key] for key in _keys_at(rrset.key.name) if key in owned_rrsets]
+    owned_ips = {value for entry in rrsets for values in entry.possible_values for value in values}
+    return not rrsets or not owned_ips.isdisjoint(rrset.values)

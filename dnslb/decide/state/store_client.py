@@ -45,7 +45,7 @@ from dnslb.model.state.stored_state import (
     Checkpoint,
     ConfigDigests,
     Flaps,
-    Member,
+    LbAddress,
     OwnedRRset,
     RecordDecisions,
     StateChange,
@@ -69,7 +69,7 @@ _COMMIT_PAUSE_S_MIN = 0.05
 _COMMIT_PAUSE_FACTOR = 5.0
 _COMMIT_PAUSE_S_MAX = 2.0
 
-FlapHistory = Iterable[tuple[Member, Flaps]]
+FlapHistory = Iterable[tuple[LbAddress, Flaps]]
 """The flap history of each address that has one."""
 
 
@@ -78,8 +78,8 @@ class WriteAheadState:
     guard.
 
     It is loaded from the store. On the leader, it then contains changes that are not stored yet.
-    Each change increments ``version``, and a write waits until ``committed`` reaches its version
-    (`safety.md` 4.5).
+    Each change increments ``version``, and a write waits until ``stored_version`` reaches its
+    version (`safety.md` 4.5).
 
     Ownership of an RRset is valid for one location (``place``): a provider, server, account and
     owner id. If a zone's stored RRsets have a different location, the leader stops treating them as
@@ -97,18 +97,18 @@ class WriteAheadState:
         # Where each zone's owned records were written (provider, server, account and owner id). The
         # key `ALL_ZONES_KEY` has the default.
         self._zone_locations: dict[str, str] = {}
-        self._zone_locations_changed: dict[str, str] = {}
+        self._zone_location_changes: dict[str, str] = {}
         self._zone_holders: dict[str, ZoneHolder] = {}
-        self._zone_holders_changed: dict[str, ZoneHolder | None] = {}
+        self._zone_holder_changes: dict[str, ZoneHolder | None] = {}
         # By zone, the RRsets whose ownership is in doubt, because they were written to a different
         # server or account, or under another owner id.
-        self._ownership_in_doubt: dict[str, dict[RRsetKey, OwnedRRset]] = {}
+        self._unverified_rrsets: dict[str, dict[RRsetKey, OwnedRRset]] = {}
         self._guard_version = self.guard.version
         self.version = 0
         # Incremented when the set of owned names may have changed.
         self.names_revision = 0
         # The highest value of ``version`` whose decisions are durably stored.
-        self.committed = 0
+        self.stored_version = 0
         # Incremented each time all decisions are replaced by the stored state.
         self.load_count = 0
         self.emptied_names: set[str] = set()
@@ -119,12 +119,12 @@ class WriteAheadState:
     def owned(self) -> Mapping[RRsetKey, OwnedRRset]:
         return self._owned
 
-    def names(self) -> set[str]:
+    def owned_names(self) -> set[str]:
         """Return all names that have owned records, including those written to a previous server or
         account.
         """
         return {
-            key.name for keys in (self._owned, *self._ownership_in_doubt.values()) for key in keys
+            key.name for keys in (self._owned, *self._unverified_rrsets.values()) for key in keys
         }
 
     @property
@@ -148,14 +148,14 @@ class WriteAheadState:
         self.metadata = RecordMetadata(self._owned)
         self._zone_locations = dict(checkpoint.places)
         self._zone_holders = dict(checkpoint.naming)
-        self._ownership_in_doubt = {}
+        self._unverified_rrsets = {}
         self.guard.restore(checkpoint.guard, guard_age_s, now)
         self._owned_changes.clear()
-        self._zone_locations_changed.clear()
-        self._zone_holders_changed.clear()
+        self._zone_location_changes.clear()
+        self._zone_holder_changes.clear()
         self._guard_version = self.guard.version
-        self.committed = self.version
-        self._set_aside_relocated(is_leader)
+        self.stored_version = self.version
+        self._set_aside_relocated_rrsets(is_leader)
 
     def use_locations(self, settings: Settings, *, is_leader: bool) -> None:
         """Use the provider, server, account and owner id from new settings.
@@ -172,12 +172,12 @@ class WriteAheadState:
         )
         if settings.providers == old_settings.providers:
             return
-        for entries in self._ownership_in_doubt.values():
-            for key, owned_rrset in entries.items():
+        for rrsets_by_key in self._unverified_rrsets.values():
+            for key, owned_rrset in rrsets_by_key.items():
                 self._owned.setdefault(key, owned_rrset)
             self.names_revision += 1
-        self._ownership_in_doubt = {}
-        self._set_aside_relocated(is_leader)
+        self._unverified_rrsets = {}
+        self._set_aside_relocated_rrsets(is_leader)
 
     @property
     def _default_location(self) -> str:
@@ -190,7 +190,7 @@ class WriteAheadState:
     def _location_of(self, zone: str) -> str:
         return self._settings.provider_of(zone).place
 
-    def _set_aside_relocated(self, is_leader: bool) -> None:
+    def _set_aside_relocated_rrsets(self, is_leader: bool) -> None:
         """Stop treating RRsets as owned if they were written to a different server or account.
 
         The same applies to a different owner id. They are kept separately until `resolve_ownership`
@@ -208,12 +208,12 @@ class WriteAheadState:
         previous_default = self._zone_locations.get(ALL_ZONES_KEY, "")
         locations = {ALL_ZONES_KEY: default}
         old_holders = {} if naming else self._zone_holders
-        for key, owned in list(self._owned.items()):
-            current_location = self._location_of(owned.zone)
+        for key, rrset in list(self._owned.items()):
+            current_location = self._location_of(rrset.zone)
             # Older releases did not store where a record was written, so assume the current server
             # and account.
-            location = self._zone_locations.get(owned.zone, previous_default) or current_location
-            holder = lookup_by_zone(plain_name(owned.zone), old_holders) if old_holders else None
+            location = self._zone_locations.get(rrset.zone, previous_default) or current_location
+            holder = lookup_by_zone(plain_name(rrset.zone), old_holders) if old_holders else None
             if location != current_location and holder is not None and holder.is_final:
                 # Stop owning this record. The zone had several named providers, and now has a
                 # single one. The ownership marker had our owner id at each of them, so it cannot
@@ -223,25 +223,25 @@ class WriteAheadState:
                 self.names_revision += 1
                 continue
             if location not in ("", default):
-                locations[owned.zone] = location
+                locations[rrset.zone] = location
             if location != current_location:
-                self._ownership_in_doubt.setdefault(owned.zone, {})[key] = self._owned.pop(key)
+                self._unverified_rrsets.setdefault(rrset.zone, {})[key] = self._owned.pop(key)
                 self.names_revision += 1
         self._record_locations(locations, dict(naming))
 
     def _record_locations(self, locations: dict[str, str], naming: dict[str, ZoneHolder]) -> None:
         changes = dict.fromkeys(self._zone_locations.keys() - locations.keys(), "")
         changes |= {zone: p for zone, p in locations.items() if self._zone_locations.get(zone) != p}
-        holders: dict[str, ZoneHolder | None] = dict.fromkeys(
+        holder_changes: dict[str, ZoneHolder | None] = dict.fromkeys(
             self._zone_holders.keys() - naming.keys()
         )
-        holders |= {
-            zone: one for zone, one in naming.items() if self._zone_holders.get(zone) != one
+        holder_changes |= {
+            zone: h for zone, h in naming.items() if self._zone_holders.get(zone) != h
         }
-        if changes or holders:
+        if changes or holder_changes:
             self._zone_locations, self._zone_holders = locations, naming
-            self._zone_locations_changed |= changes
-            self._zone_holders_changed |= holders
+            self._zone_location_changes |= changes
+            self._zone_holder_changes |= holder_changes
             self.version += 1
 
     def _record_current_location(self, zone: str) -> None:
@@ -253,33 +253,33 @@ class WriteAheadState:
             self._zone_locations[zone] = location
         else:
             del self._zone_locations[zone]
-        self._zone_locations_changed[zone] = location
+        self._zone_location_changes[zone] = location
         self.version += 1
 
-    def resend_missing_locations(self, stored: Checkpoint) -> None:
+    def resend_missing_locations(self, state: Checkpoint) -> None:
         """Include in the next commit any zone locations that are missing from the stored state.
 
         A location is the server, account and owner id that a zone's records were written to.
         Locations can be missing because members on an older release drop these fields.
         """
-        if stored.places != self._zone_locations:
+        if state.places != self._zone_locations:
             missing_locations = {
-                zone: p for zone, p in self._zone_locations.items() if stored.places.get(zone) != p
+                zone: p for zone, p in self._zone_locations.items() if state.places.get(zone) != p
             }
-            self._zone_locations_changed = {**missing_locations, **self._zone_locations_changed}
-        holders = {z: one for z, one in self._zone_holders.items() if stored.naming.get(z) != one}
-        self._zone_holders_changed = {**holders, **self._zone_holders_changed}
+            self._zone_location_changes = {**missing_locations, **self._zone_location_changes}
+        holders = {z: h for z, h in self._zone_holders.items() if state.naming.get(z) != h}
+        self._zone_holder_changes = {**holders, **self._zone_holder_changes}
 
     @property
     def zones_with_unknown_ownership(self) -> AbstractSet[str]:
         """The zones whose server, account or owner id changed, and whose records may no longer be
         ours.
         """
-        return self._ownership_in_doubt.keys()
+        return self._unverified_rrsets.keys()
 
-    def set_aside_rrsets(self, zone: str) -> Mapping[RRsetKey, OwnedRRset]:
+    def relocated_rrsets(self, zone: str) -> Mapping[RRsetKey, OwnedRRset]:
         """Return the zone's RRsets that were owned at its previous server, account or owner id."""
-        return self._ownership_in_doubt.get(zone, {})
+        return self._unverified_rrsets.get(zone, {})
 
     def resolve_ownership(self, zone: str, owned_keys: AbstractSet[RRsetKey]) -> None:
         """Settle ownership after a zone's server, account or owner id has changed.
@@ -287,7 +287,7 @@ class WriteAheadState:
         Of the RRsets that were owned before, those in ``owned_keys`` are owned again, and the
         others are forgotten.
         """
-        for key, owned_rrset in self._ownership_in_doubt.pop(zone, {}).items():
+        for key, owned_rrset in self._unverified_rrsets.pop(zone, {}).items():
             if key in self._owned:
                 continue  # The RRset has meanwhile been recorded as owned in another zone.
             if key in owned_keys:
@@ -297,33 +297,33 @@ class WriteAheadState:
         self.names_revision += 1
         self._record_current_location(zone)
 
-    def set_owned(self, key: RRsetKey, owned: OwnedRRset | None) -> None:
+    def set_owned(self, key: RRsetKey, rrset: OwnedRRset | None) -> None:
         """Record an RRset as owned, or as no longer owned if None; the next commit stores this."""
-        owned = owned and self.metadata.annotate(key, owned)
-        known = self._owned.get(key)
-        if owned and known and known.created and not owned.created and known.zone == owned.zone:
-            owned = replace(owned, created=True)
-        if known == owned:
+        rrset = rrset and self.metadata.with_metadata(key, rrset)
+        prev = self._owned.get(key)
+        if rrset and prev and prev.created and not rrset.created and prev.zone == rrset.zone:
+            rrset = replace(rrset, created=True)
+        if prev == rrset:
             return
-        if owned is None or key not in self._owned:
+        if rrset is None or key not in self._owned:
             self.names_revision += 1
-        if owned is None:
+        if rrset is None:
             ttl = self._owned.pop(key).ttl
             if key.name not in self._settings.by_name:
-                self.metadata.note_released(key, ttl)
+                self.metadata.record_released(key, ttl)
             self.emptied_names.add(key.name)
             self.metadata.forget(key)
         else:
-            self._owned[key] = owned
-        self._owned_changes[key] = owned
+            self._owned[key] = rrset
+        self._owned_changes[key] = rrset
         if (default := self._default_location) and not (self._zone_locations or self._zone_holders):
             self._record_locations({ALL_ZONES_KEY: default}, {})
         if (
-            owned is not None
-            and owned.zone not in self._ownership_in_doubt
-            and self._zone_locations.get(owned.zone, default) != self._location_of(owned.zone)
+            rrset is not None
+            and rrset.zone not in self._unverified_rrsets
+            and self._zone_locations.get(rrset.zone, default) != self._location_of(rrset.zone)
         ):
-            self._record_current_location(owned.zone)
+            self._record_current_location(rrset.zone)
         self.version += 1
 
     def set_absent(self, key: RRsetKey) -> None:
@@ -336,7 +336,7 @@ class WriteAheadState:
         if owned_rrset and (self.metadata.attributes(key) or key in self.metadata.old_ttls):
             self.set_owned(key, OwnedRRset(owned_rrset.zone, owned_rrset.ttl, ()))
         else:
-            self._reannotate(self.metadata.share_withdrawn(key, self._owned))
+            self._refresh_metadata(self.metadata.share_withdrawn(key, self._owned))
             self.set_owned(key, None)
 
     def remember(
@@ -346,23 +346,23 @@ class WriteAheadState:
         attributes: Mapping[RRsetKey, RecordAttributes],
     ) -> None:
         """Record which of the ``rrsets`` RRsets are proxied, and the attributes of records."""
-        changed_keys = self.metadata.note_proxied(rrsets, proxied_names, self._owned)
-        self._reannotate((*changed_keys, *self.metadata.note_attributes(attributes)))
+        changed_keys = self.metadata.record_proxied_names(rrsets, proxied_names, self._owned)
+        self._refresh_metadata((*changed_keys, *self.metadata.merge_attributes(attributes)))
 
-    def remember_empty_sources(self, lb: LoadBalancer, published: Iterable[str]) -> None:
+    def remember_empty_sources(self, lb: LoadBalancer, published_addresses: Iterable[str]) -> None:
         """Record the discovery sources of ``lb`` that cannot be replacing a published address."""
-        self._reannotate(self.metadata.note_empty_sources(lb, published))
+        self._refresh_metadata(self.metadata.note_empty_sources(lb, published_addresses))
 
-    def remember_paths(self, lb: LoadBalancer, passing: Container[str]) -> None:
-        """Record the paths with which the ``passing`` addresses of ``lb`` are checked."""
-        self._reannotate(self.metadata.note_paths(lb, passing))
+    def remember_paths(self, lb: LoadBalancer, passing_addresses: Container[str]) -> None:
+        """Record the paths with which the ``passing_addresses`` addresses of ``lb`` are checked."""
+        self._refresh_metadata(self.metadata.record_paths(lb, passing_addresses))
 
-    def _reannotate(self, keys: Iterable[RRsetKey]) -> None:
+    def _refresh_metadata(self, keys: Iterable[RRsetKey]) -> None:
         for key in keys:
             if (owned_rrset := self._owned.get(key)) is not None:
                 self.set_owned(key, owned_rrset)
 
-    def note_guard_changes(self) -> None:
+    def bump_version_if_guard_changed(self) -> None:
         """Increment ``version`` if the withdrawal guard's state has changed, so that the change
         gets stored.
 
@@ -372,30 +372,30 @@ class WriteAheadState:
             self._guard_version = self.guard.version
             self.version += 1
 
-    def to_record(self, flaps: Mapping[Member, Flaps], now: Now) -> RecordDecisions:
+    def to_record(self, flaps: Mapping[LbAddress, Flaps], now: Now) -> RecordDecisions:
         """Return one state store update with all decisions made since the previous call.
 
         If storing the update fails, pass it to `requeue_changes`.
         """
-        self._reannotate(self.metadata.assign_released_carrier(self._owned, now.wall))
-        guard = self.guard.to_stored(flaps, now)
+        self._refresh_metadata(self.metadata.assign_released_carrier(self._owned, now.wall))
+        guard_state = self.guard.to_stored(flaps, now)
         record = RecordDecisions(
             dict(self._owned_changes),
-            guard,
-            dict(self._zone_locations_changed),
-            dict(self._zone_holders_changed),
+            guard_state,
+            dict(self._zone_location_changes),
+            dict(self._zone_holder_changes),
         )
         self._owned_changes.clear()
-        self._zone_locations_changed.clear()
-        self._zone_holders_changed.clear()
+        self._zone_location_changes.clear()
+        self._zone_holder_changes.clear()
         return record
 
     def requeue_changes(self, record: RecordDecisions) -> None:
         """Queue the changes of a failed commit again, so that the next commit includes them."""
         for key, owned_rrset in record.owned.items():
             self._owned_changes.setdefault(key, owned_rrset)
-        self._zone_locations_changed = {**record.places, **self._zone_locations_changed}
-        self._zone_holders_changed = {**record.naming, **self._zone_holders_changed}
+        self._zone_location_changes = {**record.places, **self._zone_location_changes}
+        self._zone_holder_changes = {**record.naming, **self._zone_holder_changes}
 
 
 @dataclass(frozen=True, slots=True)
@@ -426,7 +426,7 @@ class CommandResult(NamedTuple):
 
     ticket: int
     command: Command
-    accepted: AcceptedCommand
+    accepted_command: AcceptedCommand
     error: str | None
     """Why the commit failed; None if it succeeded."""
     is_uncertain: bool = False
@@ -479,16 +479,16 @@ class StoreClient:
         # A zone's ownership marker may be claimed only after the decisions up to this version
         # number are durably stored.
         self.awaited_version = 0
-        self._flaps: Mapping[Member, Flaps] = {}
+        self._flaps: Mapping[LbAddress, Flaps] = {}
         self._is_taking_over = False
         self._last_ticket = 0
         self._pending_commit: _PendingCommit | None = None
-        self._commands: dict[int, tuple[int, Command, AcceptedCommand]] = {}
+        self._pending_commands: dict[int, tuple[int, Command, AcceptedCommand]] = {}
         self._releases_composed_mono: dict[int, float] = {}
         self._pending_cleanup: tuple[int, RemoveSettledEntries] | None = None
         self._active_config_ticket: int | None = None
         self._active_config_backoff = RetryBackoff(_RETRY_S, _RETRY_S_MAX)
-        self._backoff = RetryBackoff(_RETRY_S, _RETRY_S_MAX)
+        self._commit_backoff = RetryBackoff(_RETRY_S, _RETRY_S_MAX)
         self._background_commits_mono: deque[float] = deque(maxlen=_BACKGROUND_COMMITS_MAX)
         # The ids of used approvals, and the names whose requested deletion is complete. Both still
         # have to be removed from the stored state.
@@ -544,12 +544,12 @@ class StoreClient:
         overrides = self._state.operator.overrides
         self._inherited = ()
         if overrides:
-            found = inherited_overrides(overrides, self._settings, self.decisions.names())
-            by_key = {override.key: override for override in found}
-            later = overrides_for_later_names({**overrides, **by_key}, self._settings)
-            by_key |= {override.key: override for override in later}
-            rematched = rematched_overrides({**overrides, **by_key}, self._settings)
-            self._inherited = tuple((by_key | {entry.key: entry for entry in rematched}).values())
+            copies = inherited_overrides(overrides, self._settings, self.decisions.owned_names())
+            by_key = {override.key: override for override in copies}
+            later_name_copies = overrides_for_later_names({**overrides, **by_key}, self._settings)
+            by_key |= {override.key: override for override in later_name_copies}
+            updates = rematched_overrides({**overrides, **by_key}, self._settings)
+            self._inherited = tuple((by_key | {entry.key: entry for entry in updates}).values())
 
     def load(self, state: StoredState, guard_age_s: float, now: Now, force: bool) -> None:
         """Use a state that was loaded from the state store.
@@ -559,7 +559,7 @@ class StoreClient:
         """
         self._set_state(state)
         self.expiry.start_timers(state.operator, now, is_first_load=not self.is_loaded)
-        self.undeclared.adopt(state.checkpoint.found, now)
+        self.undeclared.load_tombstones(state.checkpoint.found, now)
         self._composed_mono = now.mono - guard_age_s
         if force or not self.is_loaded:
             self._flaps = state.checkpoint.guard.flaps
@@ -573,10 +573,10 @@ class StoreClient:
 
         Call this after the settings have changed, and after a state was loaded.
         """
-        before, self._settings = self._inherited, settings
+        old_copies, self._settings = self._inherited, settings
         self._update_inherited_overrides()
         self._set_state(self._state)
-        return {override.lb for override in set(before).symmetric_difference(self._inherited)}
+        return {override.lb for override in set(old_copies).symmetric_difference(self._inherited)}
 
     def guard_age_s(self, now: Now) -> float:
         """Return the seconds since the stored copy of the withdrawal guard's state was taken."""
@@ -589,7 +589,7 @@ class StoreClient:
         Failures under the previous lease are forgotten.
         """
         self.error = None
-        self._backoff.reset()
+        self._commit_backoff.reset()
         self._is_taking_over = True
         self.finish_takeover(now)
 
@@ -614,7 +614,7 @@ class StoreClient:
         """
         return self.is_loaded and not self._is_taking_over
 
-    def pop_flaps(self) -> Mapping[Member, Flaps]:
+    def pop_flaps(self) -> Mapping[LbAddress, Flaps]:
         """Return the stored flap histories, so that the caller can restore them.
 
         Each is returned only once.
@@ -626,9 +626,9 @@ class StoreClient:
 
     def owned_addresses(self, name: str) -> tuple[str, ...] | None:
         """Return the addresses that dnslb last wrote or adopted at ``name``; None if not owned."""
-        owned, lb = self.decisions.owned, self._settings.by_name.get(name)
+        owned_rrsets, lb = self.decisions.owned, self._settings.by_name.get(name)
         rtypes = MANAGED_RTYPES if lb is None or lb.fault else lb.rtypes
-        rrsets = [owned.get(RRsetKey(name, rtype)) for rtype in rtypes]
+        rrsets = [owned_rrsets.get(RRsetKey(name, rtype)) for rtype in rtypes]
         if not any(rrsets):
             return None
         return tuple(value for rrset in rrsets if rrset is not None for value in rrset.values)
@@ -646,7 +646,7 @@ class StoreClient:
     @property
     def has_pending_command(self) -> bool:
         """Whether the commit of an operator's command is in flight."""
-        return bool(self._commands)
+        return bool(self._pending_commands)
 
     def propose_command(
         self,
@@ -661,14 +661,14 @@ class StoreClient:
         ``flaps`` is read only if the command releases a name.
         """
         changes = (*accepted.changes, accepted.record) if accepted.record else accepted.changes
-        if self._inherited and self._pending_cleanup is None and not self._commands:
+        if self._inherited and self._pending_cleanup is None and not self._pending_commands:
             # Store the inherited overrides first. Otherwise an override that this command clears
             # would be inherited again.
             changes = (SetOverrides(self._inherited), *changes)
         if accepted.names_to_forget:
             keys = [key for key in self.decisions.owned if key.name in accepted.names_to_forget]
-            guard = self.decisions.guard.to_stored(dict(flaps), now)
-            changes = (*changes, RecordDecisions(dict.fromkeys(keys), guard))
+            guard_state = self.decisions.guard.to_stored(dict(flaps), now)
+            changes = (*changes, RecordDecisions(dict.fromkeys(keys), guard_state))
         commit = self.propose(*changes)
         if accepted.names_to_forget:
             self._releases_composed_mono[commit.ticket] = now.mono
@@ -677,7 +677,7 @@ class StoreClient:
                 self._consumed_ids.difference_update(a.held_id for a in change.approvals)
             elif isinstance(change, RequestDeletion):
                 self._finished_deletions.discard(change.name)
-        self._commands[commit.ticket] = (ticket, command, accepted)
+        self._pending_commands[commit.ticket] = (ticket, command, accepted)
         return commit
 
     def propose(self, *changes: StateChange) -> Commit:
@@ -686,26 +686,26 @@ class StoreClient:
         return Commit(self._last_ticket, changes)
 
     def propose_decisions(
-        self, flaps: FlapHistory, now: Now, *, awaited: bool = True, more: bool = False
+        self, flaps: FlapHistory, now: Now, *, is_urgent: bool = True, expects_more: bool = False
     ) -> list[Commit]:
         """Return a commit of all decisions that are not stored yet.
 
         The result is empty if nothing changed, if another commit is in flight, or if back-off or
         batching delays the commit.
 
-        ``awaited`` means that a DNS write is waiting for this commit, and ``more`` that further
-        writes are expected soon. ``flaps`` is read only if there is a commit.
+        ``is_urgent`` means that a DNS write is waiting for this commit, and ``expects_more`` that
+        further writes are expected soon. ``flaps`` is read only if there is a commit.
         """
         decisions = self.decisions
-        if self._pending_commit is not None or decisions.version == decisions.committed:
+        if self._pending_commit is not None or decisions.version == decisions.stored_version:
             return []
-        if now.mono < self._backoff.until_mono:
+        if now.mono < self._commit_backoff.until_mono:
             return []
-        if not awaited and self.awaited_version <= decisions.committed:
+        if not is_urgent and self.awaited_version <= decisions.stored_version:
             if now.mono < self._batch_until_mono:
                 return []
             self._background_commits_mono.append(now.mono)
-        elif more and now.mono < self._proposed_mono + self._commit_spacing_s:
+        elif expects_more and now.mono < self._proposed_mono + self._commit_spacing_s:
             self._deferred_until_mono = self._proposed_mono + self._commit_spacing_s
             return []
         self._proposed_mono = now.mono
@@ -758,21 +758,21 @@ class StoreClient:
             self._active_config_backoff.reset()
         self._set_state(state)
         self.expiry.start_timers(state.operator, now, is_first_load=False)
-        self.undeclared.adopt(state.checkpoint.found, now)
+        self.undeclared.load_tombstones(state.checkpoint.found, now)
         self.error = None
-        self._backoff.reset()
+        self._commit_backoff.reset()
         if self._pending_commit is not None and self._pending_commit.ticket == ticket:
-            self.decisions.committed = self._pending_commit.version
+            self.decisions.stored_version = self._pending_commit.version
             self.decisions.resend_missing_locations(state.checkpoint)
             self._composed_mono = self._pending_commit.composed_mono
             self._commit_duration_s = now.mono - self._pending_commit.composed_mono
             self._pending_commit = None
         self._composed_mono = self._releases_composed_mono.pop(ticket, self._composed_mono)
-        pending_command = self._commands.pop(ticket, None)
+        pending_command = self._pending_commands.pop(ticket, None)
         return None if pending_command is None else CommandResult(*pending_command, None)
 
     def on_commit_failed(
-        self, ticket: int, sentence: str, now: Now, is_uncertain: bool = False
+        self, ticket: int, error_message: str, now: Now, is_uncertain: bool = False
     ) -> CommandResult | None:
         """Record a failed commit, and return the result of the command that it carried, if any."""
         self._releases_composed_mono.pop(ticket, None)
@@ -785,10 +785,10 @@ class StoreClient:
             self._active_config_ticket = None
             self._active_config_backoff.record_failure(now.mono)
             return None
-        self.error = sentence
-        self._backoff.record_failure(now.mono)
-        waiting = self._commands.pop(ticket, None)
-        return None if waiting is None else CommandResult(*waiting, sentence, is_uncertain)
+        self.error = error_message
+        self._commit_backoff.record_failure(now.mono)
+        entry = self._pending_commands.pop(ticket, None)
+        return None if entry is None else CommandResult(*entry, error_message, is_uncertain)
 
     def mark_consumed(self, held_ids: Iterable[str] = (), names: Iterable[str] = ()) -> None:
         """Drop the approvals that have been used, and the deletion requests that have been carried
@@ -797,9 +797,9 @@ class StoreClient:
         They are removed from memory at once, and from the state store by the next
         `propose_cleanup`.
         """
-        ids, deleted_names = set(held_ids), set(names)
-        if ids or deleted_names:
-            self._consumed_ids |= ids
+        consumed_ids, deleted_names = set(held_ids), set(names)
+        if consumed_ids or deleted_names:
+            self._consumed_ids |= consumed_ids
             self._finished_deletions |= deleted_names
             self._set_state(self._state)
 
@@ -811,8 +811,8 @@ class StoreClient:
         """
         return (
             self._pending_cleanup is None
-            and not self._commands
-            and now.mono >= self._backoff.until_mono
+            and not self._pending_commands
+            and now.mono >= self._commit_backoff.until_mono
         )
 
     def propose_cleanup(self, lapsed_ids: Iterable[str], now: Now) -> list[Action]:
@@ -828,10 +828,10 @@ class StoreClient:
         changes: list[StateChange] = []
         if self._inherited:
             changes.append(SetOverrides(self._inherited))
-        left_s = self.expiry.remaining_s
-        if keys := tuple(k for k, o in self._operator.overrides.items() if left_s(o, now) == 0):
+        get_left_s = self.expiry.remaining_s
+        if keys := tuple(k for k, o in self._operator.overrides.items() if get_left_s(o, now) == 0):
             changes.append(ClearOverrides(keys))
-        if scopes := tuple(s for s, p in operator.pauses.items() if left_s(p, now) == 0):
+        if scopes := tuple(s for s, p in operator.pauses.items() if get_left_s(p, now) == 0):
             changes.append(ClearPauses(scopes))
         self._consumed_ids &= operator.approvals.keys() | operator.dropped.keys()
         self._finished_deletions &= operator.deletions.keys()
@@ -842,7 +842,7 @@ class StoreClient:
         cleanup = RemoveSettledEntries(tuple(sorted(ids)), tuple(sorted(self._finished_deletions)))
         # A failed operator command is not retried, so nothing else may show that the state store
         # has recovered from an error. Commit an empty change to find out.
-        must_probe = self.error is not None and decisions.version == decisions.committed
+        must_probe = self.error is not None and decisions.version == decisions.stored_version
         if cleanup.held_ids or cleanup.names or must_probe:
             changes.append(cleanup)
         if not changes:
@@ -851,24 +851,24 @@ class StoreClient:
         self._pending_cleanup = (commit.ticket, cleanup)
         return [commit]
 
-    def next_due(self, now: Now) -> float | None:
+    def next_due_mono(self, now: Now) -> float | None:
         """Return when the next override, pause or approval expires, or a delayed commit is due.
 
         Only the lease holder needs this.
         """
         operator = self.operator
-        left = [self.expiry.remaining_s(override, now) for override in operator.overrides.values()]
-        left += [self.expiry.remaining_s(pause, now) for pause in operator.pauses.values()]
-        left += [a.created_wall + APPROVAL_TTL_S - now.wall for a in operator.approvals.values()]
-        due_times = [now.mono + max(0.0, delay_s) for delay_s in left if delay_s is not None]
+        waits = [self.expiry.remaining_s(override, now) for override in operator.overrides.values()]
+        waits += [self.expiry.remaining_s(pause, now) for pause in operator.pauses.values()]
+        waits += [a.created_wall + APPROVAL_TTL_S - now.wall for a in operator.approvals.values()]
+        due_times = [now.mono + max(0.0, delay_s) for delay_s in waits if delay_s is not None]
         if not self._can_clean_up(now):
             due_times = []
         deadlines = (
-            self._backoff.until_mono,
+            self._commit_backoff.until_mono,
             self._active_config_backoff.until_mono,
             self._batch_until_mono,
             self._deferred_until_mono,
-            self.undeclared.due_mono,
+            self.undeclared.next_due_mono,
         )
         due_times += [deadline for deadline in deadlines if now.mono < deadline < float("inf")]
         return min(due_times, default=None)

@@ -27,7 +27,7 @@ from dnslb.model.names import plain_name
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.state.stored_state import OwnedRRset
 
-UNDECLARED = "undeclared://"
+KEY_PREFIX = "undeclared://"
 """The prefix of the pseudo discovery source under which a name's `Tombstone` is stored."""
 _Changes = dict[str, tuple[Target, ...] | None]
 
@@ -62,94 +62,94 @@ class UndeclaredNames:
 
     def __init__(self, expiry: OverrideExpiry) -> None:
         self._expiry = expiry
-        self._discovered: DiscoveredTargets | None = None
+        self._targets: DiscoveredTargets | None = None
         self._tombstones: dict[str, Tombstone] = {}
         # When this process first saw each tombstone; None if that is older than the process.
-        self._seen_boot: dict[tuple[str, int], float | None] = {}
+        self._first_seen_boot: dict[tuple[str, int], float | None] = {}
         self._readable_sources: frozenset[str] = frozenset()
         # The names that a source has declared again, until that is stored.
-        self._returning: frozenset[str] = frozenset()
+        self._relisted: frozenset[str] = frozenset()
         self._cache_key: tuple[object, ...] = ()
         self.states: dict[str, DeletionState] = {}
         self.due: dict[str, Tombstone] = {}
         """The names to delete, unless they are paused, edited or need approval."""
         self.obsolete_keys: list[str] = []
         """The stored keys of the tombstones that are no longer needed."""
-        self.due_mono = math.inf
+        self.next_due_mono = math.inf
 
-    def adopt(self, discovered_targets: DiscoveredTargets, now: Now) -> None:
+    def load_tombstones(self, discovered_targets: DiscoveredTargets, now: Now) -> None:
         """Use the stored tombstones, and start timing the new ones."""
-        if discovered_targets is self._discovered:
+        if discovered_targets is self._targets:
             return
-        boot, self._discovered = None if self._discovered is None else now.boot, discovered_targets
+        boot, self._targets = None if self._targets is None else now.boot, discovered_targets
         self._tombstones = {
-            key.removeprefix(UNDECLARED): Tombstone(row.name, int(row.path), bool(row.priority))
+            key.removeprefix(KEY_PREFIX): Tombstone(row.name, int(row.path), bool(row.priority))
             for key, targets in discovered_targets.items()
-            if key.startswith(UNDECLARED)
+            if key.startswith(KEY_PREFIX)
             for row in targets
         }
         keys = ((name, tombstone.since_wall) for name, tombstone in self._tombstones.items())
-        self._seen_boot = {key: self._seen_boot.get(key, boot) for key in keys}
-        self._returning = self._returning.intersection(self._tombstones)
+        self._first_seen_boot = {key: self._first_seen_boot.get(key, boot) for key in keys}
+        self._relisted = self._relisted.intersection(self._tombstones)
 
-    def note_discovery(self, found: DiscoveredTargets, readable: tuple[str, ...] | None) -> None:
+    def note_discovery(self, targets: DiscoveredTargets, sources: tuple[str, ...] | None) -> None:
         """Take note of an `EndpointsDiscovered` event, before its results are stored."""
-        if readable is not None:
-            self._readable_sources = frozenset(readable)
-        declared = {name: rows for name, rows in stored_names(found) if name in self._tombstones}
-        self._returning = self._returning.difference(declared).union(filter(declared.get, declared))
+        if sources is not None:
+            self._readable_sources = frozenset(sources)
+        entries = {name: rows for name, rows in stored_names(targets) if name in self._tombstones}
+        self._relisted = self._relisted.difference(entries).union(filter(entries.get, entries))
 
     def on_lease_lost(self) -> None:
-        self._readable_sources = self._returning = frozenset()
+        self._readable_sources = self._relisted = frozenset()
 
     def has_tombstone(self, name: str) -> bool:
         return plain_name(name) in self._tombstones
 
     def _remaining_s(self, name: str, table: NameTable | None, now: Now) -> float:
         """Return the rest of ``delete-after``, which must pass on both clocks (`safety.md` 5.6)."""
-        if table is None or (after_s := table.delete_after_s) is None:
+        if table is None or (delay_s := table.delete_after_s) is None:
             return 0.0
         since_wall = self._tombstones[name].since_wall
-        seen_boot = self._seen_boot[name, since_wall]
-        due_boot = self._expiry.clock_trusted_boot if seen_boot is None else seen_boot + after_s
-        return max(since_wall + after_s - now.wall, due_boot - now.boot, 0.0)
+        seen_boot = self._first_seen_boot[name, since_wall]
+        due_boot = self._expiry.clock_trusted_boot if seen_boot is None else seen_boot + delay_s
+        return max(since_wall + delay_s - now.wall, due_boot - now.boot, 0.0)
 
-    def changes_for(self, declared: _Changes, settings: Settings, now: Now) -> _Changes:
-        """Return the changes to tombstones that belong in the commit of ``declared``."""
+    def changes_for(self, updates: _Changes, settings: Settings, now: Now) -> _Changes:
+        """Return the changes to tombstones that belong in the commit of ``updates``."""
         changes: _Changes = dict.fromkeys(self.obsolete_keys)
-        targets, tables = self._discovered or {}, settings.name_tables
-        gone: dict[str, list[str]] = {}
-        for name in (key.removeprefix(DECLARED) for key in declared if key.startswith(DECLARED)):
+        targets, tables = self._targets or {}, settings.name_tables
+        drops: dict[str, list[str]] = {}
+        for name in (key.removeprefix(DECLARED) for key in updates if key.startswith(DECLARED)):
             table = table_of(name, tables)
-            if declared[DECLARED + name] and name in self._tombstones:
-                changes[UNDECLARED + name] = None
-            elif table and not declared[DECLARED + name] and name not in settings.dns_names:
+            if updates[DECLARED + name] and name in self._tombstones:
+                changes[KEY_PREFIX + name] = None
+            elif table and not updates[DECLARED + name] and name not in settings.dns_names:
                 # Otherwise the name lost its table or its source, and no team has removed it.
                 sources = {entry.source for entry in decode_declarations(targets[DECLARED + name])}
-                if not sources.isdisjoint(map(source_id, table.places)):
-                    gone.setdefault(table.domain, []).append(name)
-        for table in (table for table in tables if table.domain in gone and table.delete_after_s):
+                if not sources.isdisjoint(map(source_id, table.sources)):
+                    drops.setdefault(table.domain, []).append(name)
+        for table in (table for table in tables if table.domain in drops and table.delete_after_s):
             name_count = sum(table_of(name, tables) is table for name, _ in stored_names(targets))
-            recent = self._recent(table, changes, now)
-            new = dict.fromkeys(gone[table.domain], Tombstone(table.domain, math.ceil(now.wall)))
-            if 2 * (len(recent) + len(new)) > len(recent) + name_count:
-                new = {n: one._replace(needs_approval=True) for n, one in (recent | new).items()}
-            changes |= {UNDECLARED + name: tombstone.encode() for name, tombstone in new.items()}
+            recent = self._unexpired_for(table, changes, now)
+            adds = dict.fromkeys(drops[table.domain], Tombstone(table.domain, math.ceil(now.wall)))
+            if 2 * (len(recent) + len(adds)) > len(recent) + name_count:
+                adds = {n: t._replace(needs_approval=True) for n, t in (recent | adds).items()}
+            changes |= {KEY_PREFIX + name: tombstone.encode() for name, tombstone in adds.items()}
         return changes
 
-    def _recent(self, table: NameTable, changes: _Changes, now: Now) -> dict[str, Tombstone]:
+    def _unexpired_for(self, table: NameTable, changes: _Changes, now: Now) -> dict[str, Tombstone]:
         """Return the tombstones of a table within ``delete-after`` and not in ``changes``."""
         return {
             name: tombstone
             for name, tombstone in self._tombstones.items()
-            if tombstone.domain == table.domain and UNDECLARED + name not in changes
+            if tombstone.domain == table.domain and KEY_PREFIX + name not in changes
             if self._remaining_s(name, table, now)
         }
 
     def refresh(
         self,
         settings: Settings,
-        owned: Mapping[RRsetKey, OwnedRRset],
+        owned_rrsets: Mapping[RRsetKey, OwnedRRset],
         differs: Callable[[str], bool],
         revision: object,
         now: Now,
@@ -157,15 +157,15 @@ class UndeclaredNames:
         """Update ``states``, ``due`` and ``obsolete_keys``.
 
         ``differs`` compares a name or table with the active configuration. ``revision`` must change
-        whenever its results or the names in ``owned`` do.
+        whenever its results or the names in ``owned_rrsets`` do.
         """
-        cache_key = (settings, revision, self._tombstones, self._readable_sources, self._returning)
-        if now.mono < self.due_mono and cache_key == self._cache_key:
+        cache_key = (settings, revision, self._tombstones, self._readable_sources, self._relisted)
+        if now.mono < self.next_due_mono and cache_key == self._cache_key:
             return
         self._cache_key, self.states, tables = cache_key, {}, settings.name_tables
-        left_s = {n: self._remaining_s(n, table_of(n, tables), now) for n in self._tombstones}
-        self.due_mono = now.mono + min(filter(None, left_s.values()), default=math.inf)
-        released_rrsets = _released_rrsets(settings, owned) if tables or left_s else {}
+        waits_s = {n: self._remaining_s(n, table_of(n, tables), now) for n in self._tombstones}
+        self.next_due_mono = now.mono + min(filter(None, waits_s.values()), default=math.inf)
+        released_rrsets = _released_rrsets(settings, owned_rrsets) if tables or waits_s else {}
         for name, rrsets in released_rrsets.items():
             if (table := table_of(name, tables)) is None:
                 continue
@@ -174,11 +174,11 @@ class UndeclaredNames:
             else:
                 self.states[name] = self._state_of(plain_name(name), rrsets, table, settings, now)
         states = self.states.items()
-        self.due = {n: one.tombstone for n, one in states if one.tombstone and one.stage == "due"}
+        self.due = {n: s.tombstone for n, s in states if s.tombstone and s.stage == "due"}
         # Until its time has passed, a name without records still counts as having disappeared.
-        needed_names = {*map(plain_name, released_rrsets), *filter(left_s.get, left_s)}
-        obsolete_names = (n for n in left_s if n not in needed_names or n in settings.dns_names)
-        self.obsolete_keys = [UNDECLARED + name for name in obsolete_names]
+        needed_names = {*map(plain_name, released_rrsets), *filter(waits_s.get, waits_s)}
+        obsolete_names = (n for n in waits_s if n not in needed_names or n in settings.dns_names)
+        self.obsolete_keys = [KEY_PREFIX + name for name in obsolete_names]
 
     def _state_of(
         self, name: str, rrsets: list[OwnedRRset], table: NameTable, settings: Settings, now: Now
@@ -194,16 +194,16 @@ class UndeclaredNames:
         due_wall = tombstone.since_wall + table.delete_after_s
         if self._remaining_s(name, table, now):
             return DeletionState("scheduled", due_wall, tombstone)
-        is_absent = name not in self._returning and self._readable_sources.issuperset(table.places)
+        is_absent = name not in self._relisted and self._readable_sources.issuperset(table.sources)
         return DeletionState("due" if is_absent else "unread", due_wall, tombstone)
 
 
 def _released_rrsets(
-    settings: Settings, owned: Mapping[RRsetKey, OwnedRRset]
+    settings: Settings, owned_rrsets: Mapping[RRsetKey, OwnedRRset]
 ) -> dict[str, list[OwnedRRset]]:
     """Return the owned RRsets of each name that has no load balancer."""
     rrsets_by_name: dict[str, list[OwnedRRset]] = {}
-    for key, rrset in owned.items():
+    for key, rrset in owned_rrsets.items():
         if key.name not in settings.by_name:
             rrsets_by_name.setdefault(key.name, []).append(rrset)
     return rrsets_by_name

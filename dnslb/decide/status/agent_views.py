@@ -9,24 +9,24 @@ from dnslb.model.views.status import AgentView
 from dnslb.model.votes.health import DOWN, UP, Report
 
 
-def agent_views(agents: AgentTracker) -> tuple[AgentView, ...]:
+def agent_views(tracker: AgentTracker) -> tuple[AgentView, ...]:
     """Return the view of each configured agent."""
-    return tuple(_view(agents, name, agent) for name, agent in agents.by_name.items())
+    return tuple(_agent_view(tracker, name, agent) for name, agent in tracker.by_name.items())
 
 
-def _view(agents: AgentTracker, name: str, agent: AgentState) -> AgentView:
+def _agent_view(tracker: AgentTracker, name: str, agent: AgentState) -> AgentView:
     # Anchors that are not also endpoints do not count as healthy endpoints.
-    anchors_up = (agent.votes[index] == UP for index in agents.anchor_only_indexes)
+    anchor_up_flags = (agent.votes[index] == UP for index in tracker.anchor_only_indexes)
     return AgentView(
         name=name,
         fresh=agent.is_fresh,
         suspect=agent.suspect and agent.is_fresh,
         seen_mono=agent.report.seen_mono if agent.report else None,
         report=agent.report,
-        healthy=agent.votes.count(UP) - sum(anchors_up) if agent.is_fresh else 0,
+        healthy=agent.votes.count(UP) - sum(anchor_up_flags) if agent.is_fresh else 0,
         skew_s=agent.skew_s,
         sentence=describe_agent(name, agent),
-        votes=agents.votes_of(agent) if agent.is_fresh else b"",
+        votes=tracker.votes_of(agent) if agent.is_fresh else b"",
         is_disregarded=agent.report is not None
         and (agent.is_isolated or abs(agent.skew_s or 0.0) > SKEW_S_MAX),
     )
@@ -54,7 +54,7 @@ def describe_agent(name: str, agent: AgentState) -> str:
 
 def _likely_cause(report: Report) -> str:
     """Return the most common failure reason in the report of a suspect agent."""
-    reasons = Counter(one for index, one in report.reasons.items() if report.votes[index] == DOWN)
+    reasons = Counter(r for index, r in report.reasons.items() if report.votes[index] == DOWN)
     return str(max(reasons, key=reasons.__getitem__, default="")) or "its own network may be broken"
 
 

@@ -24,9 +24,9 @@ from dnslb.decide.status.alerts.balancers import (
 from dnslb.decide.status.alerts.changes import held_change_alerts, problem_alert
 from dnslb.decide.status.alerts.outage_grouping import OutageGrouper
 from dnslb.decide.status.alerts.zones import (
-    escalates_in_s,
     propagation_alerts,
     provider_failure_alerts,
+    seconds_until_critical,
     zone_failure_alerts,
 )
 from dnslb.decide.status.change_history import ChangeHistory
@@ -47,10 +47,10 @@ class AlertList:
 
     def __init__(self) -> None:
         # When each failing zone's alert escalates to critical.
-        self.zones_due = DueTimes()
+        self.zone_escalation_times = DueTimes()
         self._balancer_alerts = _AlertIndex()
         self._auto_check_alerts = _AlertIndex()
-        self._zones = _AlertIndex()
+        self._zone_alerts = _AlertIndex()
         self._failing_zones: dict[str, dict[str, FailureStreak]] = {}
         """The failing zones of each provider, with the oldest failure first."""
         self._unwritable_zones: set[str] = set()
@@ -97,8 +97,8 @@ class AlertList:
         """
         provider = settings.provider_of(name)
         failure = None if zone is None else zone.current_failure
-        for known, failing_zones in self._failing_zones.items():
-            if failure is None or known != provider.name:
+        for provider_name, failing_zones in self._failing_zones.items():
+            if failure is None or provider_name != provider.name:
                 failing_zones.pop(name, None)
         if failure is not None:
             self._failing_zones.setdefault(provider.name, {})[name] = failure
@@ -109,13 +109,13 @@ class AlertList:
         alerts: list[StatusAlert] = []
         if zone is not None:
             alerts += zone_failure_alerts(zone, provider.name, now)
-            if alerts and (remaining_s := escalates_in_s(zone, now)) > 0:
-                self.zones_due.put(name, now.mono + remaining_s)
+            if alerts and (remaining_s := seconds_until_critical(zone, now)) > 0:
+                self.zone_escalation_times.put(name, now.mono + remaining_s)
             if provider.unverified is None:
                 alerts += propagation_alerts(zone, provider.kind)
             alerts += map(problem_alert, problems)
         alerts += self._readiness_alerts.alerts(name, zone, settings)
-        self._zones.replace_alerts(name, alerts)
+        self._zone_alerts.replace_alerts(name, alerts)
         self._outage_grouper.put_served(name, () if zone is None else zone.served_addresses)
         self._outage_grouper.put_unconfirmed(name, zone.unconfirmed_addresses() if zone else {})
 
@@ -154,14 +154,14 @@ class AlertList:
         alerts = [
             *names,
             *auto_check_alerts,
-            *self._zones.visible_alerts(),
+            *self._zone_alerts.visible_alerts(),
             *_limit_per_kind(other_alerts, self._firing_since_wall),
         ]
         # Regroup the alerts by outage only if an input has changed. Grouping is expensive, and
         # thousands of DNS changes may await approval for hours.
-        basis = (self._outage_grouper.revision, history.revision, settings.guard, pauses, alerts)
-        if basis != self._outages_cache_key:
-            self._outages_cache_key = basis
+        inputs = (self._outage_grouper.revision, history.revision, settings.guard, pauses, alerts)
+        if inputs != self._outages_cache_key:
+            self._outages_cache_key = inputs
             self._alerts_with_outages = self._outage_grouper.add_outage_alerts(
                 alerts, held_changes, settings, partial(self._update_blocker, pauses, settings)
             )
@@ -236,13 +236,13 @@ class _AlertIndex:
 
         If a kind has more, one extra alert gives the number that were left out.
         """
-        listed: list[StatusAlert] = []
-        for alerts in self._by_kind.values():
-            listed += chain.from_iterable(islice(alerts.values(), _ALERTS_PER_KIND_MAX))
-            if len(alerts) > _ALERTS_PER_KIND_MAX:
-                last_alert = next(reversed(alerts.values()))[-1]
-                listed.append(_overflow_alert(last_alert, len(alerts) - _ALERTS_PER_KIND_MAX))
-        return listed
+        result: list[StatusAlert] = []
+        for by_owner in self._by_kind.values():
+            result += chain.from_iterable(islice(by_owner.values(), _ALERTS_PER_KIND_MAX))
+            if len(by_owner) > _ALERTS_PER_KIND_MAX:
+                last_alert = next(reversed(by_owner.values()))[-1]
+                result.append(_overflow_alert(last_alert, len(by_owner) - _ALERTS_PER_KIND_MAX))
+        return result
 
 
 def _limit_per_kind(
@@ -254,11 +254,11 @@ def _limit_per_kind(
     ``shown_keys`` has the kind and subject of the alerts that were listed last time. They take
     priority, because an alert that leaves the list is logged as resolved. Notices come last.
     """
-    kinds: dict[str, list[StatusAlert]] = {}
+    alerts_by_kind: dict[str, list[StatusAlert]] = {}
     for alert in alerts:
-        kinds.setdefault(alert.kind, []).append(alert)
+        alerts_by_kind.setdefault(alert.kind, []).append(alert)
     limited_alerts: list[StatusAlert] = []
-    for group in kinds.values():
+    for group in alerts_by_kind.values():
         if (overflow_count := len(group) - _ALERTS_PER_KIND_MAX) > 0:
             group.sort(key=lambda a: (a.severity == "info", (a.kind, a.subject) not in shown_keys))
             group[_ALERTS_PER_KIND_MAX:] = [_overflow_alert(group[-1], overflow_count)]
@@ -271,10 +271,10 @@ def _overflow_alert(alert: StatusAlert, count: int) -> StatusAlert:
     text = f"{count} more {alert.kind} alerts are not shown, including the one for {alert.subject}"
     if count == 1:
         text = f"1 more {alert.kind} alert, for {alert.subject}, is not shown"
-    entry, step = entry_of(alert.kind), "resolve the listed alerts to see the rest"
+    entry, next_step = entry_of(alert.kind), "resolve the listed alerts to see the rest"
     if entry.event == "held" or entry.scope == "change":
-        step = "run dnslbctl changes to list them all"
+        next_step = "run dnslbctl changes to list them all"
     elif entry.topic == "health":
-        step = "run dnslbctl endpoints --sort state to list them all"
+        next_step = "run dnslbctl endpoints --sort state to list them all"
     facts = AlertFacts(causes=alert.facts.causes if alert.facts else (), omitted_count=count)
-    return alert._replace(subject=MORE, sentence=text, next=step, part_of=None, facts=facts)
+    return alert._replace(subject=MORE, sentence=text, next=next_step, part_of=None, facts=facts)

@@ -16,7 +16,7 @@ from dnslb.decide.status import explanations
 from dnslb.decide.status.agent_views import describe_agent
 from dnslb.decide.status.endpoint_views import EndpointSnapshot, describe_state_change
 from dnslb.decide.status.event_log import EventLog
-from dnslb.decide.status.selection_text import SelectionText, describe_exempt_cordons
+from dnslb.decide.status.selection_text import SelectionExplainer, describe_exempt_cordons
 from dnslb.decide.status.zone_view import describe_unserved
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.model.balancers.loadbalancer import LoadBalancer, rtype_of
@@ -51,7 +51,7 @@ class BalancerPresenter:
     def on_evaluation_failed(self, name: str, error: Exception, now: Now) -> None:
         reason = f"{_describe_freeze(type(error))}: {error}"
         text = f"{name} cannot fail over, because dnslb has stopped updating it: {reason}"
-        self._log.count("frozen")
+        self._log.increment("frozen")
         self._log.log("frozen", text, now)
 
     def on_pass_ended(self, has_healthy_changed: bool, now: Now) -> None:
@@ -61,26 +61,26 @@ class BalancerPresenter:
         if (omitted_count := len(changes) - _HEALTH_CHANGES_LOGGED_MAX) > 0:
             self._log.log("verdict", f"{plural(omitted_count, 'more endpoint')} changed state", now)
         if has_healthy_changed:
-            self._log.count("living_changes")
+            self._log.increment("living_changes")
 
     def frozen_view(self, balancer: Balancer, context: EvaluationContext) -> LoadBalancerView:
         assert balancer.freeze_cause is not None
-        lb, sentence = balancer.lb, _describe_freeze(balancer.freeze_cause)
+        lb, freeze_reason = balancer.lb, _describe_freeze(balancer.freeze_cause)
         return LoadBalancerView(
             name=lb.name,
             zone=balancer.zone,
             state="unknown",
             living=0,
-            total=sum(entry.endpoints for entry in balancer.health.addresses),
+            total=sum(entry.endpoint_count for entry in balancer.health.addresses),
             disputed=(),
-            desired=balancer.desired.addresses,
-            published=self._in_dns(lb, context),
+            desired=balancer.choice.addresses,
+            published=self._dns_addrs(lb, context),
             rule="frozen",
-            sentence=sentence,
-            explanation=sentence,
-            frozen=sentence,
+            sentence=freeze_reason,
+            explanation=freeze_reason,
+            frozen=freeze_reason,
             history=balancer.view.history if balancer.view else (),
-            ttl=self._ttls(lb.name, context.reads_zones)[0] or lb.policy.ttl,
+            ttl=self._ttl_info(lb.name, context.reads_zones)[0] or lb.policy.ttl,
             min_published=lb.min_published_count,
             draw=tuple,
         )
@@ -88,16 +88,16 @@ class BalancerPresenter:
     def view(
         self, balancer: Balancer, result: Evaluation, context: EvaluationContext
     ) -> LoadBalancerView:
-        lb, health, desired = balancer.lb, balancer.health, balancer.desired
+        lb, health, selection = balancer.lb, balancer.health, balancer.choice
         votes, now = context.votes, context.now
         candidates = _reported_candidates(balancer, result.states.candidates)
         healthy_count, total, failures = _count_endpoints(health, candidates)
-        if failures and (added := self._unconfirmed_addresses(lb, context.reads_zones)):
-            failures = [entry._replace(is_unconfirmed=entry.address in added) for entry in failures]
+        if failures and (ips := self._unconfirmed_addresses(lb, context.reads_zones)):
+            failures = [entry._replace(is_unconfirmed=entry.address in ips) for entry in failures]
         cordons = describe_exempt_cordons(lb, result.states.exempt_cordons) if lb.cordoned else ""
-        explanation = _explain(balancer, result, cordons)
-        ttl, owned_ttl, ttl_is_minimum = self._ttls(lb.name, context.reads_zones)
-        addresses_in_use = chain(desired.addresses, context.published or ())
+        explanation = _explain_selection(balancer, result, cordons)
+        ttl, owned_ttl, ttl_is_minimum = self._ttl_info(lb.name, context.reads_zones)
+        addresses_in_use = chain(selection.addresses, context.dns_addrs or ())
         view = LoadBalancerView(
             name=lb.name,
             zone=balancer.zone,
@@ -105,10 +105,10 @@ class BalancerPresenter:
             living=healthy_count,
             total=total,
             disputed=_disputed_endpoints(health, votes),
-            desired=desired.addresses,
-            published=self._in_dns(lb, context),
-            rule=desired.rule,
-            sentence=describe_unserved(balancer.unserved) if balancer.unserved else explanation,
+            desired=selection.addresses,
+            published=self._dns_addrs(lb, context),
+            rule=selection.rule,
+            sentence=describe_unserved(balancer.dns_issue) if balancer.dns_issue else explanation,
             explanation=explanation,
             frozen=None,
             history=_decision_history(balancer, explanation, now),
@@ -119,56 +119,56 @@ class BalancerPresenter:
             ignored_cordons=cordons,
             last_resorts=_last_resorts(balancer, candidates),
             stale_overrides=_returned_overrides(balancer),
-            awaited=desired.awaited_addresses if result.is_replacement_overdue else (),
-            unserved=bool(balancer.unserved),
+            awaited=selection.awaited_addresses if result.is_replacement_overdue else (),
+            is_unserved=bool(balancer.dns_issue),
             ttl_is_minimum=ttl_is_minimum,
             owned_ttl=owned_ttl,
-            is_new=result.is_new,
+            is_new=result.awaits_first_health,
             sources=tuple([source.place for source in lb.sources]),
             declared_by=lb.declared_by,
             down_count=sum([entry.endpoints for entry in failures]),
-            sites=_count_by_site(lb.sites, candidates) if lb.sites else {},
+            sites=_count_by_site(lb.site_by_ip, candidates) if lb.site_by_ip else {},
             down_addresses=tuple(failures),
-            down_since=health.down_since() if DOWN in health.states else {},
+            down_since=health.down_since_by_address() if DOWN in health.states else {},
             failure=_describe_failure(health, failures[0].address, votes) if failures else "",
-            overridden_up=_overridden_up(balancer) if result.overall_state == "down" else (),
+            overridden_up=_overrides_of_up_ips(balancer) if result.overall_state == "down" else (),
             recently_removed=context.recently_removed,
             flapping=_flap_counts(health, now) if balancer.has_flap_history else (),
         )
-        self._note_health_changes(health, result, votes)
+        self._collect_health_changes(health, result, votes)
         return view
 
-    def _note_health_changes(
-        self, health: BalancerHealth, result: Evaluation, votes: VoteCount
+    def _collect_health_changes(
+        self, health: BalancerHealth, evaluation: Evaluation, votes: VoteCount
     ) -> None:
         lb = health.lb
-        for position, is_whole in result.health_changes:
+        for position, is_whole in evaluation.health_changes:
             endpoint, index = lb.endpoints[position], health.indexes[position]
             name = endpoint_name(endpoint.address) if is_whole else lb.display_names[endpoint.id]
             text = describe_state_change(votes.verdict(index), index, votes.details)
             self._health_changes.append((lb.name, f"{name}: {text}"))
 
-    def _in_dns(self, lb: LoadBalancer, context: EvaluationContext) -> tuple[str, ...] | None:
+    def _dns_addrs(self, lb: LoadBalancer, context: EvaluationContext) -> tuple[str, ...] | None:
         """Return the addresses in DNS; None if an endpoint's RRset is neither read nor stored.
 
         Ownership is per RRset, so a stored AAAA record says nothing about the A record.
         """
         if context.reads_zones and self._zones.published_addresses(lb.name) is not None:
-            return context.published
+            return context.dns_addrs
         decisions, keys = self._store.decisions, [RRsetKey(lb.name, t) for t in lb.rtypes]
-        known = {key.rtype for key in keys if key in decisions.owned}
+        rtypes = {key.rtype for key in keys if key in decisions.owned}
         # An RRset that dnslb has deleted is stored only as its withdrawn addresses.
-        known |= {rtype_of(a) for k in keys for a, _ in decisions.metadata.withdrawn.get(k, ())}
-        return context.published if known.issuperset(map(rtype_of, lb.addresses)) else None
+        rtypes |= {rtype_of(a) for k in keys for a, _ in decisions.metadata.withdrawn.get(k, ())}
+        return context.dns_addrs if rtypes.issuperset(map(rtype_of, lb.addresses)) else None
 
     def _unconfirmed_addresses(self, lb: LoadBalancer, reads_zones: bool) -> set[str]:
         """Return what stored writes may have added to a name that this instance has not read."""
         if reads_zones and self._zones.published_addresses(lb.name) is not None:
             return set()
-        owned = (self._store.decisions.owned.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes)
-        return {a for one in owned if one for a in set(chain(*one.possible_values)) - {*one.values}}
+        rrsets = (self._store.decisions.owned.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes)
+        return {a for rr in rrsets if rr for a in set(chain(*rr.possible_values)) - {*rr.values}}
 
-    def _ttls(self, name: str, reads_zones: bool) -> tuple[int | None, int | None, bool]:
+    def _ttl_info(self, name: str, reads_zones: bool) -> tuple[int | None, int | None, bool]:
         """Return the TTL in DNS, the one that dnslb owns, and whether the provider raised it."""
         owned_ttl, was_raised = self._store.owned_ttl(name)
         ttl = (self._zones.ttl(name) if reads_zones else None) or owned_ttl
@@ -181,8 +181,8 @@ def _describe_freeze(cause: str | type[Exception]) -> str:
     return f"its evaluation failed, which is a bug in dnslb ({cause.__name__})"
 
 
-def _explain(balancer: Balancer, result: Evaluation, cordon_text: str) -> str:
-    text = SelectionText(result.inputs, balancer.desired, result.states.unchecked).sentence()
+def _explain_selection(balancer: Balancer, result: Evaluation, cordon_text: str) -> str:
+    text = SelectionExplainer(result.inputs, balancer.choice, result.states.unchecked).sentence()
     if cordon_text:
         text += f"; {cordon_text}"
     if balancer.awaiting_failback:
@@ -192,10 +192,10 @@ def _explain(balancer: Balancer, result: Evaluation, cordon_text: str) -> str:
 
 def _decision_history(balancer: Balancer, explanation: str, now: Now) -> tuple[Decision, ...]:
     """Return the previous view's history, plus the current decision if it is a different one."""
-    old_view, desired = balancer.view, balancer.desired
-    if old_view and (old_view.desired, old_view.rule) == (desired.addresses, desired.rule):
+    old_view, selection = balancer.view, balancer.choice
+    if old_view and (old_view.desired, old_view.rule) == (selection.addresses, selection.rule):
         return old_view.history
-    decision = Decision(now.wall, desired.addresses, desired.rule, explanation)
+    decision = Decision(now.wall, selection.addresses, selection.rule, explanation)
     return (*(old_view.history if old_view else ()), decision)[-_DECISIONS_KEPT_MAX:]
 
 
@@ -214,12 +214,12 @@ def _count_endpoints(
     """Return the numbers of healthy and of all endpoints, and the addresses that are down."""
     healthy_count, total, down = 0, 0, []
     for entry, c in zip(health.addresses, candidates, strict=True):
-        total += entry.endpoints
+        total += entry.endpoint_count
         if c.state == "healthy":
-            healthy_count += entry.endpoints
+            healthy_count += entry.endpoint_count
         elif c.state == "unhealthy":
-            site, at_mono = health.lb.sites.get(c.address, ""), entry.damper.working_mono
-            down.append(DownAddress(c.address, site, entry.endpoints, at_mono, c.published))
+            site, ok_mono = health.lb.site_by_ip.get(c.address, ""), entry.damper.last_ok_mono
+            down.append(DownAddress(c.address, site, entry.endpoint_count, ok_mono, c.is_in_dns))
     return healthy_count, total, down
 
 
@@ -232,28 +232,28 @@ def _count_by_site(
         if (site := sites.get(c.address)) is not None:
             total, healthy, down, published = site_counts.get(site, SiteCounts())
             healthy, down = healthy + (c.state == "healthy"), down + (c.state == "unhealthy")
-            site_counts[site] = SiteCounts(total + 1, healthy, down, published + c.published)
+            site_counts[site] = SiteCounts(total + 1, healthy, down, published + c.is_in_dns)
     return site_counts
 
 
 def _missing_families(
-    candidates: Sequence[AddressCandidate], in_use: Iterable[str]
+    candidates: Sequence[AddressCandidate], addresses_in_use: Iterable[str]
 ) -> tuple[str, ...]:
     """Return the address family that is missing from DNS because all its addresses are down.
 
-    The result has at most one entry, and is empty unless the other family is ``in_use``, which
-    means desired or published.
+    The result has at most one entry, and is empty unless the other family is ``addresses_in_use``,
+    which means desired or published.
     """
     if len({rtype_of(c.address) for c in candidates}) < 2:
         return ()
-    eligible = [c for c in candidates if not c.is_excluded]
-    if (best_priority := best_healthy_priority(eligible)) == float("inf"):
-        best_priority = min(c.priority for c in eligible)
-    in_dns = {rtype_of(address) for address in in_use}
+    pool = [c for c in candidates if not c.is_excluded]
+    if (best_priority := best_healthy_priority(pool)) == float("inf"):
+        best_priority = min(c.priority for c in pool)
+    dns_rtypes = {rtype_of(address) for address in addresses_in_use}
     return tuple(
         "IPv4" if rtype == "A" else "IPv6"
-        for rtype, family in by_family([c for c in eligible if c.priority <= best_priority]).items()
-        if {c.state for c in family} == {"unhealthy"} and in_dns and rtype not in in_dns
+        for rtype, family in by_family([c for c in pool if c.priority <= best_priority]).items()
+        if {c.state for c in family} == {"unhealthy"} and dns_rtypes and rtype not in dns_rtypes
     )
 
 
@@ -272,27 +272,27 @@ def _disputed_endpoints(health: BalancerHealth, votes: VoteCount) -> tuple[str, 
 def _describe_failure(health: BalancerHealth, address: str, votes: VoteCount) -> str:
     """Name a failed address with the agents' reason, or return "" if they give none."""
     pairs = zip(health.lb.endpoints, health.indexes, strict=True)
-    reasons = (votes.details.why_down(i) for endpoint, i in pairs if endpoint.address == address)
+    reasons = (votes.details.down_reason(i) for endpoint, i in pairs if endpoint.address == address)
     reason = next(filter(None, reasons), None)
     return "" if reason is None else f"{address.removesuffix('.')}: {reason}"
 
 
 def _flap_counts(health: BalancerHealth, now: Now) -> tuple[tuple[str, int], ...]:
     dampers = health.dampers.items()
-    return tuple([(a, n) for a, one in dampers if one.flaps and (n := one.flap_count(now.mono))])
+    return tuple([(a, n) for a, d in dampers if d.flaps and (n := d.flap_count(now.mono))])
 
 
 def _last_resorts(balancer: Balancer, candidates: Sequence[AddressCandidate]) -> tuple[str, ...]:
     if not balancer.overrides.active:
         return ()
-    drained = (c for c in candidates if c.last_resort == "site-drained" and c.state == "healthy")
-    return tuple(c.address for c in drained if c.address in balancer.desired.addresses)
+    reserves = (c for c in candidates if c.last_resort == "site-drained" and c.state == "healthy")
+    return tuple(c.address for c in reserves if c.address in balancer.choice.addresses)
 
 
 def _returned_overrides(balancer: Balancer) -> tuple[Override, ...]:
-    return tuple([one for one in balancer.overrides.active.values() if one.match == "returned"])
+    return tuple([o for o in balancer.overrides.active.values() if o.match == "returned"])
 
 
-def _overridden_up(balancer: Balancer) -> tuple[tuple[str, Override], ...]:
+def _overrides_of_up_ips(balancer: Balancer) -> tuple[tuple[str, Override], ...]:
     overrides = balancer.overrides.active.items()
     return tuple((a, override) for a, override in overrides if balancer.dampers[a].state == "up")

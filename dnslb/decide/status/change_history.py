@@ -12,7 +12,7 @@ from dataclasses import replace
 from dnslb.api.legacy_text import blocked_reason
 from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.changes.zone_plan import ZonePlan
-from dnslb.decide.status.zone_view import describe_block
+from dnslb.decide.status.zone_view import describe_write_block
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import Change, ExpectedRRset, Failure, Plan, RRsetKey
@@ -44,7 +44,7 @@ def build_change_view(
     state: ChangeState,
     created_wall: float,
     *,
-    why_not_now: str | None = None,
+    blocked_by: str | None = None,
     plan_id: str | None = None,
     attempts: int = 0,
     error: str | None = None,
@@ -60,7 +60,7 @@ def build_change_view(
         after=new_rrset.values if new_rrset else (),
         ttl=new_rrset.ttl if new_rrset else 0,
         ttl_before=old_rrset.ttl if old_rrset else 0,
-        reason=change.reason if why_not_now is None else blocked_reason(change.reason, why_not_now),
+        reason=change.reason if blocked_by is None else blocked_reason(change.reason, blocked_by),
         cause=change.cause,
         state=state,
         created_wall=created_wall,
@@ -71,7 +71,7 @@ def build_change_view(
     )
 
 
-def _held_view(held_change: HeldChange, created_wall: float) -> ChangeView:
+def _build_held_view(held_change: HeldChange, created_wall: float) -> ChangeView:
     """Return a held change as it appears in the list of changes."""
     change = held_change.change
     if held_change.dropped_by is not None:
@@ -105,9 +105,9 @@ class _ZoneChanges:
 class ChangeHistory:
     """The open and recently finished DNS changes of all zones, as the status shows them."""
 
-    def __init__(self, failing_for_s: FailureDurationLookup) -> None:
-        self._failing_for_s = failing_for_s
-        self._finished: list[ChangeView] = []
+    def __init__(self, get_failure_duration_s: FailureDurationLookup) -> None:
+        self._get_failure_duration_s = get_failure_duration_s
+        self._past_views: list[ChangeView] = []
         self._unlisted_count = 0
         """The number of finished changes that `views` has not returned yet."""
         self._zones: dict[str, _ZoneChanges] = {}
@@ -123,25 +123,25 @@ class ChangeHistory:
 
     def record_plan(self, state: ZoneState, plan: ZonePlan, settings: Settings, now: Now) -> None:
         """Replace the open changes of a zone with the changes of its new plan."""
-        zone, block_reason = state.name, describe_block(state, settings)
+        zone, block_reason = state.name, describe_write_block(state, settings)
         zone_changes = self._zones.setdefault(zone, _ZoneChanges())
         zone_changes.is_planned = True
         sent_ids = zone_changes.in_flight_ids
         views = [
-            self._open_change_view(zone_changes, zone, change, reason, now)
-            for change, reason in [*((c, block_reason) for c in plan.changes), *plan.waiting]
+            self._track_open_change(zone_changes, zone, change, reason, now)
+            for change, reason in [*((c, block_reason) for c in plan.changes), *plan.queued_changes]
             if not (sent_ids and change_id(zone, change) in sent_ids)
         ]
-        for held in plan.held_changes:
-            zone_changes.tracked_ids.add(held.id)
-            since_wall = held.change.created_wall or now.wall
-            views.append(_held_view(held, self._created_wall.setdefault(held.id, since_wall)))
+        for hold in plan.held_changes:
+            zone_changes.tracked_ids.add(hold.id)
+            since_wall = hold.change.created_wall or now.wall
+            views.append(_build_held_view(hold, self._created_wall.setdefault(hold.id, since_wall)))
         if views != zone_changes.open:
             zone_changes.open = views
             self.revision += 1
         self._prune(zone, zone_changes)
 
-    def _open_change_view(
+    def _track_open_change(
         self,
         zone_changes: _ZoneChanges,
         zone: str,
@@ -161,7 +161,7 @@ class ChangeHistory:
             change,
             "pending" if plan_id is None else "applying",
             self._created_wall.setdefault(id_, now.wall),
-            why_not_now=block_reason,
+            blocked_by=block_reason,
             plan_id=plan_id,
             attempts=attempts,
             error=error,
@@ -171,7 +171,7 @@ class ChangeHistory:
         """Mark the changes of a plan as being written."""
         zone_changes = self._zones.setdefault(plan.zone, _ZoneChanges())
         zone_changes.in_flight[plan.id] = [
-            self._open_change_view(zone_changes, plan.zone, change, None, now, plan.id)
+            self._track_open_change(zone_changes, plan.zone, change, None, now, plan.id)
             for change in plan.changes
         ]
         self.revision += 1
@@ -199,7 +199,7 @@ class ChangeHistory:
             self._to_applied_view(view, view.attempts + 1, now)
             for view in self._pop_in_flight(plan)
         ]
-        self._add_finished(views)
+        self._append_to_history(views)
         return views
 
     def record_confirmed_by_read(
@@ -208,23 +208,23 @@ class ChangeHistory:
         """Mark the changes that a read found in DNS as applied; each comes with its plan's id."""
         zone_changes = self._zones.setdefault(zone, _ZoneChanges())
         views = [
-            self._open_change_view(zone_changes, zone, change, None, now, plan_id)
+            self._track_open_change(zone_changes, zone, change, None, now, plan_id)
             for change, plan_id in writes
         ]
         ids = {view.id for view in views}
         zone_changes.open = [view for view in zone_changes.open if view.id not in ids]
-        self._add_finished([self._to_applied_view(view, view.attempts, now) for view in views])
+        self._append_to_history([self._to_applied_view(view, view.attempts, now) for view in views])
         self._prune(zone, zone_changes)
 
-    def _add_finished(self, views: list[ChangeView]) -> None:
+    def _append_to_history(self, views: list[ChangeView]) -> None:
         self.revision += 1
         self.unverified_ids |= {view.key: view.id for view in views}
         # Leave test writes out of the history; the provider reports their result. A test write
         # changes no address, so it would look published even if the name server never loaded it.
         views = [view for view in views if not view.is_test_write]
-        self._finished += views
+        self._past_views += views
         self._unlisted_count += len(views)
-        del self._finished[: -max(FINISHED_CHANGES_MAX, self._unlisted_count)]
+        del self._past_views[: -max(FINISHED_CHANGES_MAX, self._unlisted_count)]
 
     def _to_applied_view(self, view: ChangeView, attempts: int, now: Now) -> ChangeView:
         decided_mono = self._decided_mono.pop(view.id, None)
@@ -237,7 +237,7 @@ class ChangeHistory:
             error=None,
             applied_wall=now.wall,
             decided_to_applied_s=None if decided_mono is None else now.mono - decided_mono,
-            failed_to_applied_s=self._failing_for_s(view, now),
+            failed_to_applied_s=self._get_failure_duration_s(view, now),
         )
 
     def record_failed(self, plan: Plan, failure: Failure) -> None:
@@ -249,39 +249,37 @@ class ChangeHistory:
             failed_view = replace(view, state="failed", attempts=attempts, error=failure.sentence)
             retries[view.id] = replace(failed_view, state="pending", plan_id=None)
             if failure.kind == "refused":
-                self._add_failed(failed_view)
+                self._add_failed_attempt(failed_view)
         rows = self._zones.get(plan.zone)
         if rows is not None and rows.is_planned:
             rows.open = [*(view for view in rows.open if view.id not in retries), *retries.values()]
         self.revision += 1
 
-    def _add_failed(self, view: ChangeView) -> None:
+    def _add_failed_attempt(self, view: ChangeView) -> None:
         """Add a failed write attempt to the history, replacing the previous attempt at the same
         change.
 
         The history is bounded, so repeated retries would otherwise push out older changes.
         """
-        before = (view.id, "failed", view.attempts - 1)
-        self._finished = [
-            entry for entry in self._finished if (entry.id, entry.state, entry.attempts) != before
-        ]
-        self._finished.append(view)
-        del self._finished[: -max(FINISHED_CHANGES_MAX, self._unlisted_count)]
+        prev_key = (view.id, "failed", view.attempts - 1)
+        self._past_views = [v for v in self._past_views if (v.id, v.state, v.attempts) != prev_key]
+        self._past_views.append(view)
+        del self._past_views[: -max(FINISHED_CHANGES_MAX, self._unlisted_count)]
 
     def record_published(
-        self, rrsets: Iterable[ExpectedRRset], now: Now, *, proxied: bool = False
+        self, rrsets: Iterable[ExpectedRRset], now: Now, *, is_proxied: bool = False
     ) -> None:
         """Mark changes as published once all queried name servers return them.
 
-        ``proxied`` means that the names are proxied, and the provider's API returns the changes.
+        ``is_proxied`` means that the names are proxied, and the provider's API returns the changes.
         """
         keys = {(e.plan_id, e.key, e.applied_wall) for e in rrsets}
         if not keys:
             return
-        for i, view in enumerate(self._finished):
+        for i, view in enumerate(self._past_views):
             if (view.plan_id, view.key, view.applied_wall) in keys and view.state == "applied":
-                self._finished[i] = replace(
-                    view, state="published", published_wall=now.wall, proxied=proxied
+                self._past_views[i] = replace(
+                    view, state="published", published_wall=now.wall, proxied=is_proxied
                 )
                 self.revision += 1
 
@@ -296,15 +294,15 @@ class ChangeHistory:
 
     def _prune(self, zone: str, changes: _ZoneChanges) -> None:
         """Forget the ages and failures of changes that are finished or no longer needed."""
-        finished = changes.tracked_ids - {view.id for view in changes.open} - changes.in_flight_ids
-        for i, view in enumerate(self._finished if finished else ()):
-            if view.state == "failed" and view.id in finished:
-                self._finished[i] = replace(view, state="superseded")
+        stale_ids = changes.tracked_ids - {view.id for view in changes.open} - changes.in_flight_ids
+        for i, view in enumerate(self._past_views if stale_ids else ()):
+            if view.state == "failed" and view.id in stale_ids:
+                self._past_views[i] = replace(view, state="superseded")
                 self.revision += 1
-        for id_ in finished:
-            for table in (self._created_wall, self._decided_mono, self.failures):
-                table.pop(id_, None)
-        changes.tracked_ids -= finished
+        for id_ in stale_ids:
+            for entries_by_id in (self._created_wall, self._decided_mono, self.failures):
+                entries_by_id.pop(id_, None)
+        changes.tracked_ids -= stale_ids
         if not (changes.open or changes.in_flight):
             del self._zones[zone]
 
@@ -312,8 +310,8 @@ class ChangeHistory:
         """Return all changes: first the unfinished ones, then the finished ones, newest first."""
         zones = self._zones.values()
         open_views = [view for changes in zones for view in changes.open]
-        in_flight = [view for rows in zones for views in rows.in_flight.values() for view in views]
-        all_views = (*in_flight, *open_views, *reversed(self._finished))
-        del self._finished[:-FINISHED_CHANGES_MAX]
+        in_flight = [view for z in zones for views in z.in_flight.values() for view in views]
+        all_views = (*in_flight, *open_views, *reversed(self._past_views))
+        del self._past_views[:-FINISHED_CHANGES_MAX]
         self._unlisted_count = 0
         return all_views

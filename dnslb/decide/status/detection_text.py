@@ -7,14 +7,14 @@ from dnslb.api.text import plural
 from dnslb.decide.check_detection import (
     REDETECT_S,
     ChangedResponse,
+    CheckNeverPassed,
     CheckNotSaved,
     DetectionProblem,
-    NeverPassed,
     NoPage,
-    StartedResponding,
+    RecentHttpResponse,
 )
 from dnslb.decide.status import explanations
-from dnslb.model.balancers.auto_checks import NOT_FOUND, AutoCheck
+from dnslb.model.balancers.auto_checks import HTTP_NOT_FOUND, AutoCheck
 
 
 def describe_detection_problem(name: str, problem: DetectionProblem) -> tuple[str, str]:
@@ -23,7 +23,7 @@ def describe_detection_problem(name: str, problem: DetectionProblem) -> tuple[st
         case CheckNotSaved(error):
             text = f"cannot save the auto-detected check of {name}, so DNS is unchanged: {error}"
             return text, explanations.STORE_NEXT_STEP
-        case StartedResponding():
+        case RecentHttpResponse():
             text = (
                 f"the servers of {name} have started to respond over HTTP. DNS is unchanged for "
                 "now; dnslb will choose a health check when they have kept responding for"
@@ -35,11 +35,11 @@ def describe_detection_problem(name: str, problem: DetectionProblem) -> tuple[st
                 effect = "only the TCP ports are checked, so HTTP errors do not trigger failover"
             text = f"{describe_detection_failure(name, observations)}; meanwhile {effect}"
             return text, detection_failure_advice(observations)
-        case NeverPassed(failures):
-            (address, why), more = failures[0], len(failures) - 1
-            suffix = f" and {plural(more, 'other address', 'other addresses')}" if more else ""
+        case CheckNeverPassed(failures):
+            (address, err), n_more = failures[0], len(failures) - 1
+            suffix = f" and {plural(n_more, 'other address', 'other addresses')}" if n_more else ""
             text = (
-                f"{address}{suffix} never passed the health check of {name} ({why}); dnslb treats "
+                f"{address}{suffix} never passed the health check of {name} ({err}); dnslb treats "
                 "such an address as unknown and leaves its record unchanged"
             )
             drain_command = f"dnslbctl drain {address} --lb {name} --reason down"
@@ -60,8 +60,8 @@ def describe_check(name: str, check: AutoCheck, path: str = "/") -> str:
             f"{name} is checked only with a TCP connection to port {check.port}, because its "
             "HTTP responses do not show whether a server is healthy"
         )
-    # Detection also stores NOT_FOUND for a default page, whose real status is 200.
-    default_page = " or a web server's default page" if check.status == NOT_FOUND else ""
+    # Detection also stores HTTP_NOT_FOUND for a default page, whose real status is 200.
+    default_page = " or a web server's default page" if check.status == HTTP_NOT_FOUND else ""
     note = f"; status {check.status}{default_page} counts as healthy" if check.status != 200 else ""
     note += f"; a redirect to {check.leads_to} counts as healthy" if check.leads_to else ""
     return f"{name} uses the auto-detected check {check.protocol}://{name}{path}{note}"

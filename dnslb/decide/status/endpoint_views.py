@@ -42,9 +42,9 @@ _BAD_RESPONSE_KINDS = frozenset({"status", "external-redirect", "no-match", "def
 class _AddressStatus(NamedTuple):
     """The status fields that all endpoints of one address share."""
 
-    counts_as: _EffectiveState
-    published: bool
-    flaps: int
+    effective_state: _EffectiveState
+    is_published: bool
+    flap_count: int
     waiting_s: float | None
     settles_wall: float | None
     awaits_failback: bool
@@ -64,18 +64,18 @@ class EndpointSnapshot:
         self, balancer: Balancer, states: AddressStates, context: EvaluationContext
     ) -> None:
         lb, health = balancer.lb, balancer.health
-        omission_reasons = balancer.desired.omission_reasons(balancer.healthy)
+        omission_reasons = balancer.choice.omission_reasons(balancer.healthy)
         self._lb = lb
         self._indexes, self._states, self._since = health.indexes, health.states, health.since_wall
         self._votes, self._overrides = context.votes, states.overrides
-        self._addresses: dict[str, _AddressStatus] = {}
+        self._status_by_address: dict[str, _AddressStatus] = {}
         for entry, c in zip(health.addresses, states.candidates, strict=True):
             damper, omission = entry.damper, omission_reasons.get(c.address)
             waiting_s = damper.required_duration_s(lb.policy, context.now.mono)
             awaits_failback = c.address in balancer.awaiting_failback
-            self._addresses[c.address] = _shared_address_status(
+            self._status_by_address[c.address] = _shared_address_status(
                 "living" if awaits_failback else _EFFECTIVE_STATES[c.state],
-                c.published,
+                c.is_in_dns,
                 damper.flap_count(context.now.mono) if damper.flaps else 0,
                 waiting_s,
                 None if waiting_s is None else damper.since_wall + waiting_s,
@@ -91,15 +91,15 @@ class EndpointSnapshot:
         for position, endpoint in enumerate(self._lb.endpoints):
             key = endpoint.address if detected_checks and endpoint in detected_checks else position
             groups.setdefault(key, []).append(position)
-        return tuple(self._view(group, isinstance(key, str)) for key, group in groups.items())
+        return tuple(self._build_view(group, isinstance(key, str)) for key, group in groups.items())
 
-    def _view(self, positions: Sequence[int], is_detected: bool) -> EndpointView:
+    def _build_view(self, positions: Sequence[int], is_auto_detected: bool) -> EndpointView:
         """Build the view of one endpoint, from the first of its checks that has the worst state."""
         position = worst_position(self._states, positions)
         endpoint = self._lb.endpoints[positions[0]]
-        index, address = self._indexes[position], self._addresses[endpoint.address]
+        index, address = self._indexes[position], self._status_by_address[endpoint.address]
         override = self._overrides[position] if self._overrides else None
-        verdict, text = self._describe(endpoint, index, address, override)
+        health_state, text = self._state_and_text(endpoint, index, address, override)
         request = self._lb.endpoints[position].monitor
         if is_options_check(request):
             text = f"OPTIONS request: {text}"
@@ -107,21 +107,21 @@ class EndpointSnapshot:
             request = endpoint.monitor
         return EndpointView(
             endpoint,
-            verdict,
-            address.counts_as,
+            health_state,
+            address.effective_state,
             self._since[position],
             override,
-            address.published,
-            address.flaps,
+            address.is_published,
+            address.flap_count,
             text,
             index,
             address.settles_wall,
-            client_url(request) if is_detected else "",
+            client_url(request) if is_auto_detected else "",
             tuple([self._indexes[p] for p in positions if p != position]),
             address.omission_reason,
         )
 
-    def _describe(
+    def _state_and_text(
         self, endpoint: Endpoint, index: int, address: _AddressStatus, override: Override | None
     ) -> tuple[Verdict, str]:
         """Return an endpoint's health state, and text that also says how its address is treated.
@@ -134,7 +134,7 @@ class EndpointSnapshot:
             site_prefix = f"its site {override.site} is " if override.site else ""
             text = f"{site_prefix}{describe_override(override)}; {text}"
         elif address.waiting_s is not None:
-            text += _describe_delay(verdict, address.waiting_s, address.flaps)
+            text += _describe_delay(verdict, address.waiting_s, address.flap_count)
         if verdict.state == "down" and endpoint.address in lb.visits.unseen:
             verdict = verdict._replace(state="unknown")
             text += "; its health counts as unknown until it passes an auto-detected check"
@@ -172,24 +172,24 @@ def _describe_votes(verdict: Verdict, index: int, vote_details: VoteDetails) -> 
         if "(" in message:  # Avoid nested parentheses.
             return f"{text}: {message}"
         return f"{text} ({message})" if message else text
-    if not (verdict.ups or verdict.downs) and (reason := vote_details.why_inconclusive(index)):
+    if not (verdict.ups or verdict.downs) and (reason := vote_details.inconclusive_reason(index)):
         return f"{NO_MAJORITY_PREFIX} the check was inconclusive: {reason.detail}"
     if total == 1:
         return f"{NO_MAJORITY_PREFIX} the agent has no usable check result"
     return f"{NO_MAJORITY_PREFIX} {_describe_missing_majority(verdict, total // 2 + 1)}"
 
 
-def describe_state_change(verdict: Verdict, index: int, vote_details: VoteDetails) -> str:
+def describe_state_change(health_state: Verdict, index: int, vote_details: VoteDetails) -> str:
     """Describe an endpoint's new health state for an event, e.g. ``up (2 of 3 agents agree)``.
 
     The event is logged as soon as there is a majority, so it leads with the result, not the count.
     """
-    total = verdict.ups + verdict.downs + verdict.unknowns
-    if total <= 1 or verdict.state == "unknown":
-        return _describe_votes(verdict, index, vote_details)
-    if verdict.state == "up":
-        return intern(f"up ({verdict.ups} of {total} agents agree)")
-    text = f"down ({verdict.downs} of {total} agents agree)"
+    total = health_state.ups + health_state.downs + health_state.unknowns
+    if total <= 1 or health_state.state == "unknown":
+        return _describe_votes(health_state, index, vote_details)
+    if health_state.state == "up":
+        return intern(f"up ({health_state.ups} of {total} agents agree)")
+    text = f"down ({health_state.downs} of {total} agents agree)"
     message = _describe_failure(vote_details, index)
     return f"{text}: {message}" if message else text
 
@@ -198,17 +198,17 @@ def _describe_missing_majority(verdict: Verdict, quorum: int) -> str:
     """Say why votes fall short of ``quorum``: a disagreement, or too few results."""
     if verdict.ups and verdict.downs:
         return f"the agents disagree ({verdict.ups} up, {verdict.downs} down; {quorum} must agree)"
-    if not (results := verdict.ups or verdict.downs):
+    if not (result_count := verdict.ups or verdict.downs):
         return "no agent has a usable check result"
-    have = "1 agent has" if results == 1 else f"{results} agents have"
+    text = "1 agent has" if result_count == 1 else f"{result_count} agents have"
     return (
-        f"only {have} a check result ({'up' if verdict.ups else 'down'}) and {quorum} are required"
+        f"only {text} a check result ({'up' if verdict.ups else 'down'}) and {quorum} are required"
     )
 
 
 def _describe_failure(vote_details: VoteDetails, index: int) -> str:
     """Return why a check failed, with the requested path if the endpoint's URL does not show it."""
-    if (reason := vote_details.why_down(index)) is None:
+    if (reason := vote_details.down_reason(index)) is None:
         return ""
     # An agent adds its diagnosis, which names the path, only some time after the first failure.
     is_explained = reason.detail or reason.redirected_to
@@ -221,9 +221,9 @@ def _describe_failure(vote_details: VoteDetails, index: int) -> str:
     return f"{reason}{joiner} {DEFAULT_PATH}"
 
 
-def _describe_delay(verdict: Verdict, waiting_s: float, flaps: int) -> str:
+def _describe_delay(health_state: Verdict, waiting_s: float, flap_count: int) -> str:
     """Return a clause on how long a new health state must last before it takes effect."""
-    if verdict.state != "up":
+    if health_state.state != "up":
         return f"; counts as failed if it stays down for {waiting_s:g} s"
-    note = f" ({plural(flaps, 'recent flap')})" if flaps else ""
-    return f"; counts as healthy if it stays up for {waiting_s:g} s{note}"
+    flap_suffix = f" ({plural(flap_count, 'recent flap')})" if flap_count else ""
+    return f"; counts as healthy if it stays up for {waiting_s:g} s{flap_suffix}"

@@ -42,12 +42,12 @@ class EventLog:
         # The counters, keyed by ``name`` or ``name:label``.
         self.counters: dict[str, float] = {}
         self._entries: list[LogEntry] = []
-        self._refusals: dict[str, float] = {}
+        self._logged_at: dict[str, float] = {}
         # The durations of the short stalls since the last log entry.
-        self._unlogged_stalls: list[float] = []
+        self._unlogged_stalls_s: list[float] = []
         self._stall_logged_mono = float("-inf")
 
-    def count(self, name: str, label: str = "") -> None:
+    def increment(self, name: str, label: str = "") -> None:
         key = f"{name}:{label}" if label else name
         self.counters[key] = self.counters.get(key, 0) + 1
 
@@ -63,21 +63,21 @@ class EventLog:
         """
         if failure.kind == "refused" and failure.refused_s_max is not None:
             oldest_mono = now.mono - _REFUSAL_LOG_INTERVAL_S
-            self._refusals = {m: mono for m, mono in self._refusals.items() if mono > oldest_mono}
-            if message in self._refusals:
+            self._logged_at = {m: mono for m, mono in self._logged_at.items() if mono > oldest_mono}
+            if message in self._logged_at:
                 return
-            self._refusals[message] = now.mono
+            self._logged_at[message] = now.mono
         self.log(kind, message, now, **fields)
 
-    def drain(self) -> list[Action]:
+    def take_entries(self) -> list[Action]:
         """Return the entries logged since the last call, as `Log` actions."""
         entries, self._entries = self._entries, []
         return [Log(entry) for entry in entries]
 
     def on_report(self, *, is_ignored: bool) -> None:
-        self.count("reports")
+        self.increment("reports")
         if is_ignored:
-            self.count("reports_ignored")
+            self.increment("reports_ignored")
 
     def on_lease_acquired(self, lease: Lease, settings: Settings, paused: bool, now: Now) -> None:
         """Log what acquiring ``lease`` means; a single instance has no lease to speak of."""
@@ -100,7 +100,7 @@ class EventLog:
         self.log("lease", text, now)
 
     def on_commit_failed(self, error: str, now: Now) -> None:
-        self.count("commit_failures")
+        self.increment("commit_failures")
         self.log("state-store", f"cannot save state: {error}", now)
 
     def on_checks_detected(self, checks: Iterable[tuple[str, AutoCheck, str]], now: Now) -> None:
@@ -112,45 +112,45 @@ class EventLog:
         changes = list(changes_between(old_checkpoint, after, now.wall, "applied by the leader"))
         for change in changes[:_CHANGES_LOGGED_MAX]:
             self.log("elsewhere", change_event(change.key, change.reason), now, id=change.id)
-        if (excess := len(changes) - _CHANGES_LOGGED_MAX) > 0:
-            self.log("elsewhere", f"{plural(excess, 'more change')} applied by the leader", now)
+        if (n_omitted := len(changes) - _CHANGES_LOGGED_MAX) > 0:
+            self.log("elsewhere", f"{plural(n_omitted, 'more change')} applied by the leader", now)
 
     def on_clock_step(self, jump_s: float, now: Now) -> None:
         direction = "forward" if jump_s > 0 else "back"
         self.log("clock", f"the system clock jumped {abs(jump_s):.0f} s {direction}", now)
 
-    def on_stall(self, seconds: float, now: Now) -> None:
-        self.count("loop_stalls")
-        if seconds < LONG_STALL_S and now.mono < self._stall_logged_mono + _STALL_LOG_INTERVAL_S:
-            self._unlogged_stalls.append(seconds)
+    def on_stall(self, duration_s: float, now: Now) -> None:
+        self.increment("loop_stalls")
+        if duration_s < LONG_STALL_S and now.mono < self._stall_logged_mono + _STALL_LOG_INTERVAL_S:
+            self._unlogged_stalls_s.append(duration_s)
             return
-        text = f"dnslb was unresponsive for {seconds:.2f} s (event loop stall)"
-        if stalls := self._unlogged_stalls:
+        text = f"dnslb was unresponsive for {duration_s:.2f} s (event loop stall)"
+        if stalls := self._unlogged_stalls_s:
             text += (
                 f", and {plural(len(stalls), 'more time')} for up to "
                 f"{max(stalls):.2f} s since the last such message"
             )
-        if seconds < LONG_STALL_S:
+        if duration_s < LONG_STALL_S:
             text += "; if this is frequent, check the host's CPU load"
         else:
             text += "; check whether the host is overloaded or was suspended"
         self.log("stall", text, now)
-        self._unlogged_stalls, self._stall_logged_mono = [], now.mono
+        self._unlogged_stalls_s, self._stall_logged_mono = [], now.mono
 
     def on_command_refused(self, command: Command, refusal: CommandRefused, now: Now) -> None:
         self.log("refused", f"refused '{command.kind}' from {command.by}: {refusal}", now)
 
     def on_command_ended(self, result: CommandResult, now: Now) -> None:
-        _, command, accepted, error, is_uncertain = result
+        _, command, acceptance, error, is_uncertain = result
         if error is not None:
             command_line = " ".join((command.kind, *command.subjects))
             outcome = "may not have been saved" if is_uncertain else "failed and had no effect"
             text = f'the command "{command_line}" from {command.by} {outcome}: {error}'
             self.log("unconfirmed" if is_uncertain else "refused", text, now)
             return
-        text = f"{command.by} ran {command.kind}: {accepted.sentence}"
+        text = f"{command.by} ran {command.kind}: {acceptance.sentence}"
         # A short outcome already names the command, unless there was nothing to do.
-        is_short = command.kind not in ("release", "learn") and "; " not in accepted.sentence
-        if is_short and (accepted.changes or accepted.reread_zones):
-            text = f"{accepted.sentence} (by {command.by})"
+        is_short = command.kind not in ("release", "learn") and "; " not in acceptance.sentence
+        if is_short and (acceptance.changes or acceptance.reread_zones):
+            text = f"{acceptance.sentence} (by {command.by})"
         self.log("command", text, now, reason=command.reason, by=command.by)

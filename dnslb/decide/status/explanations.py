@@ -53,7 +53,7 @@ def clear_command(override: Override, settings: Settings) -> str:
     return f"dnslbctl{lb_option} clear {shlex.quote(override.endpoint)}"
 
 
-def describe_released(name: str) -> str:
+def describe_released_name(name: str) -> str:
     """Name a released name that keeps an address in DNS, with the step that removes it."""
     return (
         f"{name}, which is no longer configured or declared; restore that name, or run "
@@ -93,21 +93,21 @@ def describe_pause(pause: Pause) -> str:
 NOT_CHECKED_TEXT = "not checked yet"
 
 
-def with_current_health(reason: str, planned: int, current: int, total: int, gain: int = 0) -> str:
+def with_current_health(reason: str, n_before: int, n_now: int, total: int, gain: int = 0) -> str:
     """Bring the count of healthy addresses in a change's reason up to date.
 
-    ``planned`` of the ``total`` addresses were healthy when the change was planned, and ``current``
+    ``n_before`` of the ``total`` addresses were healthy when the change was planned, and ``n_now``
     are healthy now. ``gain`` is the number of addresses that the change added, minus those that it
     withdrew. A reason that has no count is returned unchanged.
     """
-    if planned == current:
+    if n_before == n_now:
         return reason
-    count = f" {planned} of {total} addresses healthy"
+    count_text = f" {n_before} of {total} addresses healthy"
     reason = re.sub(rf", \d+ {NOT_CHECKED_TEXT}", "", reason)  # This count may be outdated too.
-    if reason.endswith(count) and gain * (current - planned) > 0:
-        return f"{reason.removesuffix(count)} {current} of {total} addresses healthy"
+    if reason.endswith(count_text) and gain * (n_now - n_before) > 0:
+        return f"{reason.removesuffix(count_text)} {n_now} of {total} addresses healthy"
     # Only the old count explains the change, or the rest of the reason, so it has to stay.
-    return reason.replace(count, f"{count} before the write (now {current})", 1)
+    return reason.replace(count_text, f"{count_text} before the write (now {n_now})", 1)
 
 
 STORE_NEXT_STEP = "fix the storage error; dnslb resumes automatically within a minute"
@@ -115,22 +115,22 @@ STORE_NEXT_STEP = "fix the storage error; dnslb resumes automatically within a m
 
 
 def describe_external_edit(
-    in_dns: Sequence[str], desired: Sequence[str], *, is_past: bool = False
+    published_addresses: Sequence[str], desired_addresses: Sequence[str], *, is_past: bool = False
 ) -> str:
     """Describe an external edit of an RRset, as a suffix such as `` to 198.51.100.1``.
 
-    For a large RRset, only the addresses that differ from ``desired`` are listed.
+    For a large RRset, only the addresses that differ from ``desired_addresses`` are listed.
     """
     verb = "had" if is_past else "has"
-    difference = frozenset(in_dns).symmetric_difference(desired)
-    extra_addresses = [address for address in in_dns if address in difference]
-    less = [address for address in desired if address in difference]
+    difference = frozenset(published_addresses).symmetric_difference(desired_addresses)
+    extra_addresses = [address for address in published_addresses if address in difference]
+    less = [address for address in desired_addresses if address in difference]
     if not extra_addresses and not less:
         return f" (it {verb} a different TTL)"
-    if not in_dns:
+    if not published_addresses:
         return " (it was deleted)"
-    if len(in_dns) <= _ADDRESSES_SHOWN:
-        return f" to {join_limited(in_dns)}"
+    if len(published_addresses) <= _ADDRESSES_SHOWN:
+        return f" to {join_limited(published_addresses)}"
     if not extra_addresses:
         return f" (it {'was' if is_past else 'is'} missing {join_limited(less, _ADDRESSES_SHOWN)})"
     missing_text = f" instead of {join_limited(less, _ADDRESSES_SHOWN)}" if less else ""
@@ -156,9 +156,9 @@ def describe_lag(zone: str, lag: ServerLag) -> str:
             detail = f", although it has the same serial ({newest_serial}) as {newest_server}"
         else:
             detail = f" (serial {served_serial}; {newest_server} has {newest_serial})"
-    count = f"{lag.count} " if lag.count > 1 else ""
+    count_prefix = f"{lag.count} " if lag.count > 1 else ""
     return (
-        f"{server} has served {count}outdated records for {zone} since {since}. "
+        f"{server} has served {count_prefix}outdated records for {zone} since {since}. "
         f"It {lag.sentence}{detail}"
     )
 
@@ -201,9 +201,9 @@ def lag_next_step(lag: ServerLag, provider: str) -> str:
 
 def _outdated_server_next_step(lag: ServerLag, provider: str) -> str:
     """Return the next step for a name server that responds, but with outdated records."""
-    behind = 0 if lag.serials is None else serial_distance(lag.serials.answers, lag.serials.newest)
+    delta = 0 if lag.serials is None else serial_distance(lag.serials.answers, lag.serials.newest)
     if provider == "file" and lag.is_here:
-        if behind > 0:
+        if delta > 0:
             return (
                 "reload the zone on that server, and make sure file-reload-command reloads "
                 "it after each change. If the records are still out of date, check that the "
@@ -213,7 +213,7 @@ def _outdated_server_next_step(lag: ServerLag, provider: str) -> str:
             "if you edited the file, increase its serial and reload the zone; otherwise check "
             "which file and view the server uses"
         )
-    if lag.serials is not None and behind == 0:
+    if lag.serials is not None and delta == 0:
         if provider == "bind":  # BIND increments the serial itself.
             return (
                 "check whether that server gets the zone from a different primary or view; if "
@@ -223,7 +223,7 @@ def _outdated_server_next_step(lag: ServerLag, provider: str) -> str:
             "increment the zone's serial on every change, or secondaries will not transfer it "
             "(PowerDNS: set SOA-EDIT-API)"
         )
-    if behind < 0:
+    if delta < 0:
         return (
             "that server's serial is higher than the primary's, so it ignores updates; run "
             "rndc retransfer for the zone on that server"
@@ -256,6 +256,6 @@ def missing_zone_next_step(name: str, provider: str | None) -> str:
     )
 
 
-def format_time(wall: float) -> str:
+def format_time(timestamp_wall: float) -> str:
     """Format a wall-clock time as RFC 3339 in UTC, to the second."""
-    return datetime.fromtimestamp(wall, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    return datetime.fromtimestamp(timestamp_wall, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")

@@ -21,7 +21,7 @@ from dnslb.decide.status.alerts.zones import (
 from dnslb.decide.status.detection_text import describe_detection_problem
 from dnslb.decide.status.failover_watchdog import BlockedFailover
 from dnslb.decide.status.plan_text import describe_gate
-from dnslb.decide.status.zone_view import describe_block
+from dnslb.decide.status.zone_view import describe_write_block
 from dnslb.decide.writes.plan_queue import PlanQueue
 from dnslb.decide.writes.write_dispatch import PassContext
 from dnslb.decide.zones.registry import ZoneRegistry
@@ -30,7 +30,7 @@ from dnslb.model.views.status import NO_FACTS, LoadBalancerView, StatusAlert
 
 
 @dataclass(slots=True)
-class BlockedFailoverAlerts:
+class FailoverAlertBuilder:
     """Builds the alerts for one result of the watchdog."""
 
     context: PassContext
@@ -42,75 +42,75 @@ class BlockedFailoverAlerts:
     """Whether some failures do not count yet, because the anchors must be checked again."""
 
     def build(
-        self, failovers: Sequence[BlockedFailover], possibly_down: Mapping[str, Sequence[str]]
+        self, failovers: Sequence[BlockedFailover], possibly_down_ips: Mapping[str, Sequence[str]]
     ) -> Iterator[StatusAlert]:
-        held: dict[str, list[HeldChange]] = {}
+        holds: dict[str, list[HeldChange]] = {}
         for change in self.queue.held_changes.values() if failovers else ():
-            held.setdefault(change.lb, []).append(change)
-        yield from (self._alert(failover, held.get(failover.name, ())) for failover in failovers)
-        yield from map(self._possibly_down_alert, possibly_down, possibly_down.values())
+            holds.setdefault(change.lb, []).append(change)
+        yield from (self._alert(failover, holds.get(failover.name, ())) for failover in failovers)
+        yield from map(self._possibly_down_alert, possibly_down_ips, possibly_down_ips.values())
 
     def _possibly_down_alert(self, name: str, addresses: Sequence[str]) -> StatusAlert:
         text = (
             f"{name}: {join_limited(addresses, 3)} may be down, but too few agents agree, so "
             f"{'its record is' if len(addresses) == 1 else 'their records are'} unchanged"
         )
-        step = f"compare the agents' votes with dnslbctl why {name}"
-        return StatusAlert.new("warning", Kind.POSSIBLY_DOWN, name, text, step)
+        next_step = f"compare the agents' votes with dnslbctl why {name}"
+        return StatusAlert.new("warning", Kind.POSSIBLY_DOWN, name, text, next_step)
 
-    def _lacks_alternative(self, blocked: BlockedFailover) -> bool:
+    def _lacks_alternative(self, finding: BlockedFailover) -> bool:
         """Return whether all published addresses are down, and no other is known to be healthy."""
-        return blocked.stage == "all-published" and not self.context.balancers[blocked.name].healthy
+        return finding.stage == "all-published" and not self.context.balancers[finding.name].healthy
 
-    def _alert(self, blocked: BlockedFailover, held_changes: Sequence[HeldChange]) -> StatusAlert:
-        name = blocked.name
+    def _alert(self, finding: BlockedFailover, held_changes: Sequence[HeldChange]) -> StatusAlert:
+        name = finding.name
         zone = self.zones.zone_of(name)
         subjects = {"all": "", "name": name}
-        if zone is not None and blocked.stage == "name-server":
+        if zone is not None and finding.stage == "name-server":
             subjects |= {"provider": "", "zone": zone.name}
-        possible = Kind.FAILOVER_BLOCKED.entry.causes
-        causes = [(kind.id, subjects[kind.scope]) for kind in possible if kind.scope in subjects]
-        if obstacle := next(self._possible_causes(blocked, zone, held_changes), None):
-            why, step, facts = obstacle.sentence, obstacle.next, obstacle.facts or NO_FACTS
+        cause_kinds = Kind.FAILOVER_BLOCKED.entry.causes
+        causes = [(kind.id, subjects[kind.scope]) for kind in cause_kinds if kind.scope in subjects]
+        if obstacle := next(self._possible_causes(finding, zone, held_changes), None):
+            msg, hint, facts = obstacle.sentence, obstacle.next, obstacle.facts or NO_FACTS
             causes.insert(
                 0, (obstacle.kind, "" if obstacle.kind == Kind.ZONE_UNKNOWN else obstacle.subject)
             )
         else:
-            why, step, facts = self._describe_state(blocked, zone), f"dnslbctl why {name}", NO_FACTS
-        sentence = f"{_describe_problem(blocked)}: {why}"
-        if stale := blocked.still_served:
-            sentence += f". A name server also still returns the withdrawn {join_limited(stale)}"
-        failed_addresses = () if blocked.stage == "unknown" else (*blocked.addresses, *stale)
+            msg, hint, facts = self._describe_state(finding, zone), f"dnslbctl why {name}", NO_FACTS
+        message = f"{_describe_problem(finding)}: {msg}"
+        if stale_ips := finding.stale_addresses:
+            message += f". A name server also still returns the withdrawn {join_limited(stale_ips)}"
+        failed_addresses = () if finding.stage == "unknown" else (*finding.addresses, *stale_ips)
         facts = facts._replace(causes=tuple(causes), failed=failed_addresses)
-        return StatusAlert.new("critical", Kind.FAILOVER_BLOCKED, name, sentence, step, facts)
+        return StatusAlert.new("critical", Kind.FAILOVER_BLOCKED, name, message, hint, facts)
 
     def _possible_causes(
-        self, blocked: BlockedFailover, zone: ZoneState | None, held_changes: Sequence[HeldChange]
+        self, finding: BlockedFailover, zone: ZoneState | None, held_changes: Sequence[HeldChange]
     ) -> Iterator[StatusAlert]:
         """Yield the alerts that could explain the blocked failover, the most fundamental first."""
-        name, settings = blocked.name, self.context.settings
+        name, settings = finding.name, self.context.settings
         provider = settings.provider_of(name)
-        if blocked.stage == "name-server" and zone is not None:
+        if finding.stage == "name-server" and zone is not None:
             yield from propagation_alerts(zone, provider.kind, outdated_only=True)
-        never_passed = settings.by_name[name].visits.unseen.intersection(blocked.addresses)
+        never_passed = settings.by_name[name].visits.unseen.intersection(finding.addresses)
         if never_passed and (problem := self.detection_problems.get(name)):
             yield check_detection_alert(name, *describe_detection_problem(name, problem))
-        if blocked.stage in ("provider", "all-published") and not self._lacks_alternative(blocked):
+        if finding.stage in ("provider", "all-published") and not self._lacks_alternative(finding):
             yield from self._write_failure_causes(name, zone, held_changes)
 
     def _write_failure_causes(
-        self, name: str, zone: ZoneState | None, held: Sequence[HeldChange]
+        self, name: str, zone: ZoneState | None, holds: Sequence[HeldChange]
     ) -> Iterator[StatusAlert]:
         """Yield the alerts that could explain why the provider does not have a name's update."""
         settings, now = self.context.settings, self.context.now
         if self.store_error is not None:
             yield state_store_alert(self.store_error)
-        if zone is None and (failure := self.zones.lookups.failures().get(name)):
+        if zone is None and (failure := self.zones.lookups.failures_by_name().get(name)):
             yield from zone_lookup_alerts({name: failure}, settings, now)
         if zone is not None and (not zone.refused_names or name in zone.refused_names):
             yield from zone_failure_alerts(zone, settings.provider_of(name).name, now)
-        unapproved = (hold for hold in held if hold.dropped_by is None and hold.kind != "return")
-        yield from held_change_alerts(unapproved, settings)
+        open_holds = (hold for hold in holds if hold.dropped_by is None and hold.kind != "return")
+        yield from held_change_alerts(open_holds, settings)
         if zone is not None and (plan := self.queue.plans.get(zone.name)):
             for problem in plan.problems:
                 if name == (problem.zone if isinstance(problem, UnsafePlan) else problem.key.name):
@@ -125,7 +125,7 @@ class BlockedFailoverAlerts:
             return "dnslb has not been able to read the zone yet"
         if zone.plans_in_flight:
             return "the provider has not responded to the update yet"
-        if reason := describe_block(zone, self.context.settings):
+        if reason := describe_write_block(zone, self.context.settings):
             return reason
         # An obstacle that has just cleared leaves the update in one of these two stages.
         if not self.queue.has_planned(failover.name):
@@ -137,19 +137,19 @@ class BlockedFailoverAlerts:
 
     def _describe_selection(self, failover: BlockedFailover) -> str | None:
         """Describe why dnslb does not want to replace the addresses, or return None if it does."""
-        balancer, failed = self.context.balancers[failover.name], set(failover.addresses)
-        if self.awaits_anchors and failed & balancer.unknown:
+        balancer, failed_addrs = self.context.balancers[failover.name], set(failover.addresses)
+        if self.awaits_anchors and failed_addrs & balancer.unknown:
             return "a failure counts only once the agents have checked the anchors again"
-        if (view := balancer.view) is None or view.unserved:
+        if (view := balancer.view) is None or view.is_unserved:
             return None if view is None else view.sentence
         if failover.stage == "unknown":
-            unknown = (endpoint for endpoint in view.endpoints if endpoint.counts_as == "unknown")
-            return next((endpoint.reason for endpoint in unknown), view.sentence)
+            endpoints = (endpoint for endpoint in view.endpoints if endpoint.counts_as == "unknown")
+            return next((endpoint.reason for endpoint in endpoints), view.sentence)
         if failover.stage != "all-published":
-            return None if failed.isdisjoint(view.desired) else view.sentence
-        if not failed.issuperset(view.desired):
+            return None if failed_addrs.isdisjoint(view.desired) else view.sentence
+        if not failed_addrs.issuperset(view.desired):
             return None
-        return _describe_unknown_alternative(view, balancer.unknown - failed) or view.sentence
+        return _describe_unknown_alternative(view, balancer.unknown - failed_addrs) or view.sentence
 
 
 def _describe_unknown_alternative(view: LoadBalancerView, addresses: Collection[str]) -> str | None:
@@ -163,13 +163,13 @@ def _describe_unknown_alternative(view: LoadBalancerView, addresses: Collection[
 
 def _describe_problem(failover: BlockedFailover) -> str:
     name, stage, addresses, is_confirmed, _ = failover
-    listed, verb = join_limited(addresses, 3), is_or_are(addresses)
+    addrs, verb = join_limited(addresses, 3), is_or_are(addresses)
     if stage == "unknown":
-        return f"{name} cannot fail over, and a failure of {listed} would go unnoticed"
+        return f"{name} cannot fail over, and a failure of {addrs} would go unnoticed"
     if not is_confirmed:
-        return f"{listed} {verb} down but may still be in {name}, so some clients may get errors"
+        return f"{addrs} {verb} down but may still be in {name}, so some clients may get errors"
     if stage == "all-published":
-        return f"{listed} {verb} down and {name} has no other address in DNS, so clients get errors"
+        return f"{addrs} {verb} down and {name} has no other address in DNS, so clients get errors"
     if stage == "provider":
-        return f"{listed} {verb} down but not withdrawn from {name}, so some clients get errors"
-    return f"{listed} {verb} down but still returned for {name}, so some clients get errors"
+        return f"{addrs} {verb} down but not withdrawn from {name}, so some clients get errors"
+    return f"{addrs} {verb} down but still returned for {name}, so some clients get errors"

@@ -37,7 +37,7 @@ POSSIBLY_DOWN_ALERT_S = 60.0
 """How long an address may be unknown with a down vote before a warning fires."""
 MAJORITY_LOSS_GRACE_S = 15.0
 """How long a firing alert outlasts a majority: enough for a restarted agent's check to time out."""
-_NAMES_PER_S = 5000
+_SCAN_RATE = 5000
 """Limits the rate of scans in large installations."""
 
 
@@ -53,29 +53,29 @@ class BlockedFailover(NamedTuple):
     addresses: tuple[str, ...]
     is_confirmed: bool = True
     """False if no read or confirmed write has shown that the provider has all of them."""
-    still_served: tuple[str, ...] = ()
+    stale_addresses: tuple[str, ...] = ()
     """Further failed addresses, which are withdrawn but which a name server still returns."""
 
 
 @dataclass(slots=True)
-class _Health:
+class _LbHealth:
     """The addresses of one name by their votes and overrides, without any damping."""
 
-    healthy: dict[str, int] = field(default_factory=dict)
+    up_ips: dict[str, int] = field(default_factory=dict)
     """The addresses that could replace a failed one, each with its priority."""
-    failing: list[str] = field(default_factory=list)
-    unknown: list[str] = field(default_factory=list)
+    failing_ips: list[str] = field(default_factory=list)
+    unknown_ips: list[str] = field(default_factory=list)
     """The addresses that lack a majority, or have never passed an auto-detected check."""
     known: int = 0
-    """The number of addresses that are neither in ``unknown`` nor taken out by an operator."""
+    """The number of addresses that are neither in ``unknown_ips`` nor taken out by an operator."""
 
 
 @dataclass(slots=True)
-class _Timers:
+class _ConditionTimers:
     """The start times of the conditions of one name, on the monotonic clock."""
 
-    failing: dict[str, float] = field(default_factory=dict)
-    alternative: float | None = None
+    down_at: dict[str, float] = field(default_factory=dict)
+    healthy_since: float | None = None
     """When a healthy address appeared."""
     grace_until: float = -math.inf
     """The end of the waits that the safety rules prescribe."""
@@ -83,7 +83,7 @@ class _Timers:
     all_down_since: float | None = None
     """Since when every published address has been down."""
     possibly_down_since: dict[str, float] = field(default_factory=dict)
-    overdue: tuple[str, ...] = ()
+    late_ips: tuple[str, ...] = ()
     """The addresses that were overdue in the last scan. A wait that starts later is no excuse."""
     alert_votes: dict[Monitor, int] = field(default_factory=dict)
     """The majorities on which the firing alert about failed addresses is based, if there is one."""
@@ -110,12 +110,12 @@ class FailoverWatchdog:
         """By name, the addresses that have had a down vote but no majority for too long."""
         self.due_mono = math.inf
         """When to call `scan` again even if no input changes."""
-        self._timers: dict[str, _Timers] = {}
+        self._timers: dict[str, _ConditionTimers] = {}
         self._inputs: tuple[object, ...] = ()
         self._changed_mono = math.inf
         """When the oldest change that has not been scanned yet was noticed."""
         self._next_scan_mono = -math.inf
-        self._rejected: set[tuple[str, str]] = set()
+        self._rejections: set[tuple[str, str]] = set()
         self._unconfirmed: dict[str, dict[str, set[str]]] = {}
         """`ZoneState.unconfirmed_addresses` by zone, cached for one scan."""
         self._served_cache: dict[str, dict[RRsetKey, tuple[str, ...]]] = {}
@@ -125,11 +125,11 @@ class FailoverWatchdog:
         self,
         context: PassContext,
         votes: VoteCount,
-        evaluated: Iterable[str],
+        lb_names: Iterable[str],
         *,
         zones_changed: bool,
     ) -> Iterator[None]:
-        """Update ``blocked_failovers`` and ``possibly_down`` for the names in ``evaluated``."""
+        """Update ``blocked_failovers`` and ``possibly_down`` for the names in ``lb_names``."""
         settings, mono = context.settings, context.now.mono
         can_fail_over = settings.providers and settings.agents and not settings.dry_run
         if context.lease is None or not can_fail_over:
@@ -138,35 +138,35 @@ class FailoverWatchdog:
             self._timers, self._inputs, self.due_mono = {}, (), math.inf
             return
         inputs = (votes.states, votes.downs, settings, self._store.operator, self._history.revision)
-        if zones_changed or inputs != self._inputs or not self._timers.keys().isdisjoint(evaluated):
+        if zones_changed or inputs != self._inputs or not self._timers.keys().isdisjoint(lb_names):
             self._inputs, self._changed_mono = inputs, min(self._changed_mono, mono)
             self.due_mono = min(self.due_mono, self._next_scan_mono)
         if mono >= self.due_mono:
             yield from self._scan_names(context, votes)
 
-    def _scan_names(self, context: PassContext, count: VoteCount) -> Iterator[None]:
+    def _scan_names(self, context: PassContext, tally: VoteCount) -> Iterator[None]:
         """Examine each name that is not paused, and may have a failed or unknown address."""
         settings, mono = context.settings, context.now.mono
-        since, self._changed_mono, self.due_mono = min(self._changed_mono, mono), math.inf, math.inf
-        names = len(settings.loadbalancers)
-        self._next_scan_mono = mono + (names / _NAMES_PER_S if names > UNBATCHED_NAMES_MAX else 0.0)
-        rejected = (hold for hold in self._held_changes.values() if hold.dropped_by is not None)
-        self._rejected = {(hold.lb, address) for hold in rejected for address in hold.addresses}
-        self._unconfirmed, self._served_cache, self.possibly_down, states = {}, {}, {}, count.states
+        start, self._changed_mono, self.due_mono = min(self._changed_mono, mono), math.inf, math.inf
+        total = len(settings.loadbalancers)
+        self._next_scan_mono = mono + (total / _SCAN_RATE if total > UNBATCHED_NAMES_MAX else 0.0)
+        rejections = (hold for hold in self._held_changes.values() if hold.dropped_by is not None)
+        self._rejections = {(hold.lb, address) for hold in rejections for address in hold.addresses}
+        self._unconfirmed, self._served_cache, self.possibly_down, states = {}, {}, {}, tally.states
         old_timers, self._timers, failovers = self._timers, {}, []
         for lb, indexes in zip(settings.loadbalancers, settings.monitor_indexes, strict=True):
-            removed = (settings.monitors.index_of[endpoint.monitor] for endpoint in lb.removed)
-            votes = [states[index] for index in (*indexes, *removed)]
+            removed_idx = (settings.monitors.index_of[endpoint.monitor] for endpoint in lb.removed)
+            votes = [states[index] for index in (*indexes, *removed_idx)]
             is_suspect = DOWN in votes or UNKNOWN in votes or not (votes or lb.fault)
             if is_suspect and not self._is_paused(lb, context):
-                timers = self._timers[lb.name] = old_timers.get(lb.name) or _Timers()
-                health = _health_of(lb, votes, self._store.operator)
-                failovers += self._check_balancer(lb, votes, health, timers, since, context)
-                voted_down = _with_minority_down(lb, indexes, count, health.unknown)
-                start_times = {a: timers.possibly_down_since.get(a, since) for a in voted_down}
+                timers = self._timers[lb.name] = old_timers.get(lb.name) or _ConditionTimers()
+                health = _lb_health(lb, votes, self._store.operator)
+                failovers += self._check_balancer(lb, votes, health, timers, start, context)
+                suspect_addrs = _minority_down_addresses(lb, indexes, tally, health.unknown_ips)
+                start_times = {a: timers.possibly_down_since.get(a, start) for a in suspect_addrs}
                 timers.possibly_down_since = start_times
-                if overdue := self._expired(start_times, POSSIBLY_DOWN_ALERT_S, mono):
-                    self.possibly_down[lb.name] = overdue
+                if overdue_addresses := self._expired(start_times, POSSIBLY_DOWN_ALERT_S, mono):
+                    self.possibly_down[lb.name] = overdue_addresses
             yield
         self.blocked_failovers = failovers
 
@@ -181,32 +181,34 @@ class FailoverWatchdog:
         self,
         lb: LoadBalancer,
         votes: list[int],
-        health: _Health,
-        timers: _Timers,
-        since: float,
+        health: _LbHealth,
+        timers: _ConditionTimers,
+        start: float,
         context: PassContext,
     ) -> list[BlockedFailover]:
-        """Advance a name's timers, starting new ones at ``since``, and return what is overdue."""
-        published, mono = self._published_addresses(lb), context.now.mono
+        """Advance a name's timers, starting new ones at ``start``, and return what is overdue."""
+        dns_addrs, mono = self._published_addresses(lb), context.now.mono
         # A name without any endpoint is unknown too, if it has addresses in DNS.
-        is_unknown = health.unknown or (not lb.endpoints and (lb.removed or published))
-        timers.unknown = _start(timers.unknown, since) if is_unknown and not health.known else None
+        is_unknown = health.unknown_ips or (not lb.endpoints and (lb.removed or dns_addrs))
+        timers.unknown = _start(timers.unknown, start) if is_unknown and not health.known else None
         monitors = [endpoint.monitor for endpoint in (*lb.endpoints, *lb.removed)]
-        last = self._last_majorities(monitors, votes, timers, mono)
-        last_health = health if last == votes else _health_of(lb, last, self._store.operator)
-        blocked_failover = self._check_failures(lb, last_health, published, timers, since, context)
-        timers.alert_votes = dict(zip(monitors, last, strict=True)) if blocked_failover else {}
-        if timers.unknown is not None and self._has_passed(timers.unknown + _unknown_s(lb), mono):
-            return [BlockedFailover(lb.name, "unknown", tuple(health.unknown or published))]
+        states = self._votes_with_grace(monitors, votes, timers, mono)
+        last_health = health if states == votes else _lb_health(lb, states, self._store.operator)
+        blocked_failover = self._check_failures(lb, last_health, dns_addrs, timers, start, context)
+        timers.alert_votes = dict(zip(monitors, states, strict=True)) if blocked_failover else {}
+        if timers.unknown is not None and self._has_passed(
+            timers.unknown + _unknown_limit_s(lb), mono
+        ):
+            return [BlockedFailover(lb.name, "unknown", tuple(health.unknown_ips or dns_addrs))]
         return blocked_failover
 
-    def _last_majorities(
-        self, monitors: list[Monitor], votes: list[int], timers: _Timers, mono: float
+    def _votes_with_grace(
+        self, monitors: list[Monitor], votes: list[int], timers: _ConditionTimers, mono: float
     ) -> list[int]:
         """Return ``votes``, with the majorities that a firing alert has only just lost."""
         pairs = list(zip(monitors, votes, strict=True))
-        lost = (m for m, vote in pairs if vote == UNKNOWN != timers.alert_votes.get(m, UNKNOWN))
-        timers.majority_lost_since = {m: timers.majority_lost_since.get(m, mono) for m in lost}
+        checks = (m for m, vote in pairs if vote == UNKNOWN != timers.alert_votes.get(m, UNKNOWN))
+        timers.majority_lost_since = {m: timers.majority_lost_since.get(m, mono) for m in checks}
         kept_votes = {
             monitor: timers.alert_votes[monitor]
             for monitor, lost_mono in timers.majority_lost_since.items()
@@ -217,32 +219,32 @@ class FailoverWatchdog:
     def _check_failures(
         self,
         lb: LoadBalancer,
-        health: _Health,
-        published: Mapping[str, bool],
-        timers: _Timers,
+        health: _LbHealth,
+        dns_addrs: Mapping[str, bool],
+        timers: _ConditionTimers,
         since_mono: float,
         context: PassContext,
     ) -> list[BlockedFailover]:
         """Advance the timers of a name's failed addresses, and return what is overdue."""
         balancer, mono = context.balancers[lb.name], context.now.mono
-        timers.alternative = _start(timers.alternative, since_mono) if health.healthy else None
-        unwanted = self._not_kept_by_operator(lb, health, published, context)
-        failing = self._addresses_to_withdraw(balancer, health, unwanted, mono)
-        timers.failing = {address: timers.failing.get(address, since_mono) for address in failing}
+        timers.healthy_since = _start(timers.healthy_since, since_mono) if health.up_ips else None
+        unwanted_addrs = self._unwanted_failed_addresses(lb, health, dns_addrs, context)
+        down_ips = self._addresses_to_withdraw(balancer, health, unwanted_addrs, mono)
+        timers.down_at = {address: timers.down_at.get(address, since_mono) for address in down_ips}
         # A write that may have added a healthy address is no proof that clients get one.
         # If no address is confirmed, the failed ones may be all that the provider has.
-        in_dns = tuple(filter(published.get, published)) or tuple(unwanted)
-        is_all_down = in_dns and set(unwanted).issuperset(in_dns)
+        in_dns = tuple(filter(dns_addrs.get, dns_addrs)) or tuple(unwanted_addrs)
+        is_all_down = in_dns and set(unwanted_addrs).issuperset(in_dns)
         timers.all_down_since = _start(timers.all_down_since, since_mono) if is_all_down else None
 
-        stale = _still_served(balancer, self._served_by_lagging_servers(lb), health, published)
-        timers.overdue = self._overdue_addresses(balancer, health, timers, mono)
-        if overdue_addresses := timers.overdue:
-            is_confirmed = all(map(published.get, overdue_addresses))
-            return [BlockedFailover(lb.name, "provider", overdue_addresses, is_confirmed, stale)]
+        addrs = _stale_addresses(balancer, self._served_by_lagging_servers(lb), health, dns_addrs)
+        timers.late_ips = self._overdue_addresses(balancer, health, timers, mono)
+        if overdue_addresses := timers.late_ips:
+            is_confirmed = all(map(dns_addrs.get, overdue_addresses))
+            return [BlockedFailover(lb.name, "provider", overdue_addresses, is_confirmed, addrs)]
         if self._is_down_too_long(balancer, timers.all_down_since, mono):
-            return [BlockedFailover(lb.name, "all-published", in_dns, published[in_dns[0]], stale)]
-        return [BlockedFailover(lb.name, "name-server", stale)] if stale else []
+            return [BlockedFailover(lb.name, "all-published", in_dns, dns_addrs[in_dns[0]], addrs)]
+        return [BlockedFailover(lb.name, "name-server", addrs)] if addrs else []
 
     def _is_down_too_long(self, balancer: Balancer, since_mono: float | None, mono: float) -> bool:
         """Return whether a name whose addresses in DNS failed at ``since_mono`` needs an alert."""
@@ -254,17 +256,17 @@ class FailoverWatchdog:
         return self._has_passed(start_mono + WITHDRAWAL_S_MAX, mono)
 
     def _overdue_addresses(
-        self, balancer: Balancer, health: _Health, timers: _Timers, mono: float
+        self, balancer: Balancer, health: _LbHealth, timers: _ConditionTimers, mono: float
     ) -> tuple[str, ...]:
         """Return the failed addresses that a healthy alternative should have replaced by now."""
-        if timers.alternative is None or not timers.failing:
+        if timers.healthy_since is None or not timers.down_at:
             return ()
-        waits_end_mono = self._safety_wait_end(balancer, health, timers.alternative)
+        waits_end_mono = self._safety_wait_end(balancer, health, timers.healthy_since)
         timers.grace_until = max(timers.grace_until, waits_end_mono)
         down_after_s = balancer.lb.policy.down_after_s
         start_times = {
-            a: -math.inf if a in timers.overdue else max(start + down_after_s, timers.grace_until)
-            for a, start in timers.failing.items()
+            a: -math.inf if a in timers.late_ips else max(start + down_after_s, timers.grace_until)
+            for a, start in timers.down_at.items()
         }
         return self._expired(start_times, WITHDRAWAL_S_MAX, mono)
 
@@ -272,31 +274,31 @@ class FailoverWatchdog:
         """Return the addresses whose timers have run for ``limit_s``."""
         return tuple(a for a, start in starts.items() if self._has_passed(start + limit_s, mono))
 
-    def _has_passed(self, limit_mono: float, mono: float) -> bool:
+    def _has_passed(self, deadline_mono: float, mono: float) -> bool:
         """Return whether a time limit has expired; if not, schedule a scan for that time."""
-        if mono < limit_mono:
-            self.due_mono = min(self.due_mono, max(limit_mono, self._next_scan_mono))
-        return mono >= limit_mono
+        if mono < deadline_mono:
+            self.due_mono = min(self.due_mono, max(deadline_mono, self._next_scan_mono))
+        return mono >= deadline_mono
 
     def _published_addresses(self, lb: LoadBalancer) -> Mapping[str, bool]:
         """Return the addresses that the provider may have; True marks the confirmed ones."""
-        found = self._zones.published_addresses(lb.name)
-        unconfirmed = dict.fromkeys(sorted(self._possibly_written(lb)), False)
-        if found is None:
+        addrs = self._zones.published_addresses(lb.name)
+        unconfirmed_addrs = dict.fromkeys(sorted(self._possibly_written_addresses(lb)), False)
+        if addrs is None:
             # Ownership is per RRset, so a stored AAAA record says nothing about the A record.
-            found, owned = self._store.owned_addresses(lb.name) or (), self._store.decisions.owned
-            unknown = (a for a in lb.addresses if RRsetKey(lb.name, rtype_of(a)) not in owned)
-            unconfirmed |= dict.fromkeys(unknown, False)
-        return unconfirmed | dict.fromkeys(found, True)
+            addrs, rrsets = self._store.owned_addresses(lb.name) or (), self._store.decisions.owned
+            unowned_ips = (a for a in lb.addresses if RRsetKey(lb.name, rtype_of(a)) not in rrsets)
+            unconfirmed_addrs |= dict.fromkeys(unowned_ips, False)
+        return unconfirmed_addrs | dict.fromkeys(addrs, True)
 
-    def _possibly_written(self, lb: LoadBalancer) -> set[str]:
+    def _possibly_written_addresses(self, lb: LoadBalancer) -> set[str]:
         """Return the addresses of the writes whose outcome no response or read has shown."""
         zone = self._zone_of(lb)
         if zone is None or lb.name not in zone.names_read or not zone.is_read_under_lease:
             # The stored state also covers a previous leader's writes. It is not used after a read,
             # because it still lists the writes that the provider refused.
             rrsets = (self._store.decisions.owned.get(RRsetKey(lb.name, t)) for t in lb.rtypes)
-            return {a for one in rrsets if one for values in one.possible_values for a in values}
+            return {a for rr in rrsets if rr for values in rr.possible_values for a in values}
         if zone.name not in self._unconfirmed:
             self._unconfirmed[zone.name] = zone.unconfirmed_addresses()
         return self._unconfirmed[zone.name].get(lb.name, set())
@@ -313,15 +315,15 @@ class FailoverWatchdog:
         served_by_key = self._served_cache[zone.name]
         return {a for rtype in lb.rtypes for a in served_by_key.get(RRsetKey(lb.name, rtype), ())}
 
-    def _not_kept_by_operator(
-        self, lb: LoadBalancer, health: _Health, published: Collection[str], context: PassContext
+    def _unwanted_failed_addresses(
+        self, lb: LoadBalancer, health: _LbHealth, dns_addrs: Collection[str], context: PassContext
     ) -> list[str]:
         """Return the failed addresses in DNS, except those that the operator chose to keep."""
-        failing = [
-            a for a in health.failing if a in published and (lb.name, a) not in self._rejected
+        down_ips = [
+            a for a in health.failing_ips if a in dns_addrs and (lb.name, a) not in self._rejections
         ]
         zone = self._zone_of(lb)
-        if failing and zone and lb.name in zone.names_read and context.settings.drift != "restore":
+        if down_ips and zone and lb.name in zone.names_read and context.settings.drift != "restore":
             keys = (RRsetKey(lb.name, rtype) for rtype in lb.rtypes)
             edited_rtypes = [
                 key.rtype
@@ -329,38 +331,38 @@ class FailoverWatchdog:
                 if (owned_rrset := self._store.decisions.owned.get(key)) is not None
                 and not matches_our_write(zone.rrsets.get(key), owned_rrset)
             ]
-            failing = [address for address in failing if rtype_of(address) not in edited_rtypes]
-        return failing
+            down_ips = [address for address in down_ips if rtype_of(address) not in edited_rtypes]
+        return down_ips
 
     def _addresses_to_withdraw(
-        self, balancer: Balancer, health: _Health, failing: list[str], mono: float
+        self, balancer: Balancer, health: _LbHealth, failing_addrs: list[str], mono: float
     ) -> list[str]:
-        """Return the ``failing`` addresses, unless `min-published` keeps them."""
-        if not (failing and health.healthy):
-            return failing
+        """Return the ``failing_addrs`` addresses, unless `min-published` keeps them."""
+        if not (failing_addrs and health.up_ips):
+            return failing_addrs
         ready_priorities = {
             address: priority
-            for address, priority in health.healthy.items()
+            for address, priority in health.up_ips.items()
             if address not in balancer.awaiting_failback
             and self._has_passed(_end_of_up_after(balancer, address, mono), mono)
         }
-        return _beyond_min_published(balancer.lb, ready_priorities or health.healthy, failing)
+        return _beyond_min_published(balancer.lb, ready_priorities or health.up_ips, failing_addrs)
 
-    def _safety_wait_end(self, balancer: Balancer, health: _Health, healthy_mono: float) -> float:
+    def _safety_wait_end(self, balancer: Balancer, health: _LbHealth, healthy_mono: float) -> float:
         """Return when the waits of safety rules 2.4, 4.7 and 4.9 end; each of them is bounded."""
         lb = balancer.lb
-        ends = (_end_of_up_after(balancer, address, healthy_mono) for address in health.healthy)
+        ends = (_end_of_up_after(balancer, address, healthy_mono) for address in health.up_ips)
         ready_mono = max(healthy_mono, min(ends))
         outage = self._store.decisions.guard.outages.failures_of(lb.name)
-        if outage is not None and outage.down_since is not None:
+        if outage is not None and outage.outage_mono is not None:
             ready_mono += lb.policy.up_after_s + RECOVERY_GRACE_S
         zone = self._zone_of(lb)
         return ready_mono if zone is None else max(ready_mono, zone.read_after_mono)
 
 
-def _start(timer: float | None, mono: float) -> float:
+def _start(started_mono: float | None, mono: float) -> float:
     """Start a timer at ``mono``, unless it is already running."""
-    return mono if timer is None else timer
+    return mono if started_mono is None else started_mono
 
 
 def _end_of_up_after(balancer: Balancer, address: str, mono: float) -> float:
@@ -368,7 +370,7 @@ def _end_of_up_after(balancer: Balancer, address: str, mono: float) -> float:
     return damper.since_mono + (damper.required_duration_s(balancer.lb.policy, mono) or 0.0)
 
 
-def _health_of(lb: LoadBalancer, votes: list[int], operator: OperatorState) -> _Health:
+def _lb_health(lb: LoadBalancer, votes: list[int], operator: OperatorState) -> _LbHealth:
     """Classify each address by the worst vote of its checks, at its best priority that is up.
 
     ``votes`` covers the endpoints, and then the checks of removed addresses, which can only fail.
@@ -383,50 +385,50 @@ def _health_of(lb: LoadBalancer, votes: list[int], operator: OperatorState) -> _
         tier_votes = tiers.setdefault(endpoint.address, {}).setdefault(endpoint.priority, set())
         lacks_role = vote == UP and lb.lacks_role_check(endpoint.address, endpoint.priority)
         tier_votes.add(UP if is_forced_up else UNKNOWN if lacks_role else vote)
-    health, removed = _Health(), {endpoint.address for endpoint in lb.removed}
+    health, removed_addrs = _LbHealth(), {endpoint.address for endpoint in lb.removed}
     for address, by_priority in tiers.items():
         priority = min((p for p, states in by_priority.items() if DOWN not in states), default=None)
         if priority is None:
-            health.failing.append(address)
-        if address in removed or overrides.get(address, set()) - {"force-up"}:
+            health.failing_ips.append(address)
+        if address in removed_addrs or overrides.get(address, set()) - {"force-up"}:
             continue
         if address in lb.visits.unseen if priority is None else UNKNOWN in by_priority[priority]:
-            health.unknown.append(address)
+            health.unknown_ips.append(address)
             continue
         health.known += 1
         if priority is not None:
-            health.healthy[address] = priority
+            health.up_ips[address] = priority
     return health
 
 
-def _with_minority_down(
-    lb: LoadBalancer, indexes: Iterable[int], count: VoteCount, unknown: Collection[str]
+def _minority_down_addresses(
+    lb: LoadBalancer, indexes: Iterable[int], votes: VoteCount, unknown_addrs: Collection[str]
 ) -> list[str]:
-    """Return those of the ``unknown`` addresses that have a down vote, but no majority for it."""
-    pairs = zip(lb.endpoints, indexes, strict=True) if unknown else ()
-    voted = {entry.address for entry, i in pairs if count.downs[i] and count.states[i] == UNKNOWN}
-    return [address for address in unknown if address in voted]
+    """Return those of the ``unknown_addrs`` addresses that have a down vote, but no majority for it."""
+    pairs = zip(lb.endpoints, indexes, strict=True) if unknown_addrs else ()
+    addrs = {e.address for e, i in pairs if votes.downs[i] and votes.states[i] == UNKNOWN}
+    return [address for address in unknown_addrs if address in addrs]
 
 
 def _beyond_min_published(
-    lb: LoadBalancer, healthy: Mapping[str, int], failing: list[str]
+    lb: LoadBalancer, priorities: Mapping[str, int], failing_addrs: list[str]
 ) -> list[str]:
     """Return the failing addresses, unless `min-published` accounts for all of them."""
-    active_priority = min(healthy.values())
-    serving = [address for address, priority in healthy.items() if priority == active_priority]
+    active_priority = min(priorities.values())
+    up_addrs = [address for address, priority in priorities.items() if priority == active_priority]
     if (share := lb.policy.min_share) is None:
-        return failing if len(failing) > lb.policy.min_published - len(serving) else []
+        return failing_addrs if len(failing_addrs) > lb.policy.min_published - len(up_addrs) else []
     tier = {endpoint.address for endpoint in lb.endpoints if endpoint.priority == active_priority}
-    excess = []
+    removals = []
     for rtype in lb.rtypes:
-        size, up, down = (
-            [a for a in group if rtype_of(a) == rtype] for group in (tier, serving, failing)
+        tier_ips, up_ips, down_ips = (
+            [a for a in group if rtype_of(a) == rtype] for group in (tier, up_addrs, failing_addrs)
         )
-        excess += down if len(down) > share_of(share, len(size)) - len(up) else []
-    return excess
+        removals += down_ips if len(down_ips) > share_of(share, len(tier_ips)) - len(up_ips) else []
+    return removals
 
 
-def _unknown_s(lb: LoadBalancer) -> float:
+def _unknown_limit_s(lb: LoadBalancer) -> float:
     slowest_s = max((endpoint.monitor.interval_s for endpoint in lb.endpoints), default=0.0)
     return max(UNKNOWN_S_MAX, UNKNOWN_INTERVALS_MAX * slowest_s)
 
@@ -436,10 +438,10 @@ def _has_all_down_alert(balancer: Balancer) -> bool:
     return balancer.view is not None and balancer.view.state == "down"
 
 
-def _still_served(
-    balancer: Balancer, served: set[str], health: _Health, published: Collection[str]
+def _stale_addresses(
+    balancer: Balancer, served_ips: set[str], health: _LbHealth, zone_ips: Collection[str]
 ) -> tuple[str, ...]:
     """Return the withdrawn, failed addresses that a name server has beyond `verify-timeout`."""
-    stale_addresses = tuple(a for a in health.failing if a in served and a not in published)
-    is_all_down = served.issubset(health.failing) and not _has_all_down_alert(balancer)
-    return stale_addresses if health.healthy or is_all_down else ()
+    stale_addresses = tuple(a for a in health.failing_ips if a in served_ips and a not in zone_ips)
+    is_all_down = served_ips.issubset(health.failing_ips) and not _has_all_down_alert(balancer)
+    return stale_addresses if health.up_ips or is_all_down else ()

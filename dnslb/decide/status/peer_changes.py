@@ -16,49 +16,49 @@ from dnslb.model.state.stored_state import Checkpoint, OwnedRRset
 from dnslb.model.views.status import ChangeView
 
 
-def changed_rrsets(before: Checkpoint, after: Checkpoint) -> dict[RRsetKey, OwnedRRset | None]:
+def changed_rrsets(old_state: Checkpoint, state: Checkpoint) -> dict[RRsetKey, OwnedRRset | None]:
     """Return the owned RRsets whose newest values differ, with None for those no longer owned."""
-    old, new_rrsets = before.owned, after.owned
-    changed = {key: rrset for key, rrset in new_rrsets.items() if old.get(key) is not rrset}
+    old, new_rrsets = old_state.owned, state.owned
+    rrsets = {key: rrset for key, rrset in new_rrsets.items() if old.get(key) is not rrset}
     changes: dict[RRsetKey, OwnedRRset | None] = {
-        key: one for key, one in changed.items() if key not in old or old[key].newest != one.newest
+        key: rr for key, rr in rrsets.items() if key not in old or old[key].newest != rr.newest
     }
     return changes | dict.fromkeys(old.keys() - new_rrsets.keys())
 
 
 def changes_between(
-    before: Checkpoint, after: Checkpoint, wall: float, reason: str
+    old_state: Checkpoint, new_state: Checkpoint, wall: float, reason: str
 ) -> Iterator[ChangeView]:
     """Yield the DNS changes between two checkpoints, as applied changes.
 
     ``wall`` is when this instance learned of them, and ``reason`` is the reason to show.
     """
-    old, new_rrsets = before.owned, after.owned
+    old_rrs, new_rrsets = old_state.owned, new_state.owned
     for key, rrset in new_rrsets.items():
         # A key that is new was adopted, or its first write is not confirmed yet.
-        if (old_rrset := old.get(key, rrset)) is not rrset and old_rrset.values != rrset.values:
-            yield _change(key, rrset, old_rrset.values, wall, reason)
-    for key in sorted(old.keys() - new_rrsets.keys()):
+        if (old_rrset := old_rrs.get(key, rrset)) is not rrset and old_rrset.values != rrset.values:
+            yield _change_view(key, rrset, old_rrset.values, wall, reason)
+    for key in sorted(old_rrs.keys() - new_rrsets.keys()):
         # Without the intent to delete it, the RRset was released and is still in DNS.
-        if (old_rrset := old[key]).intended == () and old_rrset.values:
-            yield _change(key, replace(old_rrset, values=()), old_rrset.values, wall, reason)
+        if (old_rrset := old_rrs[key]).intended == () and old_rrset.values:
+            yield _change_view(key, replace(old_rrset, values=()), old_rrset.values, wall, reason)
 
 
-def _change(
+def _change_view(
     key: RRsetKey, rrset: OwnedRRset, old_values: tuple[str, ...], wall: float, reason: str
 ) -> ChangeView:
-    new = rrset.values
-    added = [value for value in new if value not in old_values]
-    withdrawn = [value for value in old_values if value not in new]
+    addrs = rrset.values
+    added_values = [value for value in addrs if value not in old_values]
+    withdrawn_values = [value for value in old_values if value not in addrs]
     change = Change(
         key,
         RRset(key, rrset.ttl, old_values) if old_values else None,
-        RRset(key, rrset.ttl, new) if new else None,
-        legacy_text.change_reason(added, withdrawn, reason),
+        RRset(key, rrset.ttl, addrs) if addrs else None,
+        legacy_text.change_reason(added_values, withdrawn_values, reason),
         "health",
     )
     # The writer computed the id from the TTL that it requested, not the one that was stored.
-    sent = replace(change, after=RRset(key, rrset.asked_ttl or rrset.ttl, new) if new else None)
-    id_ = change_id(rrset.zone, sent)
-    view = build_change_view(id_, rrset.zone, change, "applied", wall, applied_wall=wall)
+    req = replace(change, after=RRset(key, rrset.asked_ttl or rrset.ttl, addrs) if addrs else None)
+    view_id = change_id(rrset.zone, req)
+    view = build_change_view(view_id, rrset.zone, change, "applied", wall, applied_wall=wall)
     return replace(view, proxied=True) if rrset.proxied is True else view

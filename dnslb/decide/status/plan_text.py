@@ -32,8 +32,8 @@ _SERIAL_BUMP_TEXT = (
 def describe_reason(reason: reasons.Reason) -> str:
     """Return the text for one of the planner's reasons."""
     match reason:
-        case reasons.Update(diff, added, withdrawn):
-            text = change_reason(added, withdrawn, _explain_update(diff, added, withdrawn))
+        case reasons.Update(diff, new_ips, removed_ips):
+            text = change_reason(new_ips, removed_ips, _explain_update(diff, new_ips, removed_ips))
         case reasons.LimitHold():
             text = _describe_limit_hold(reason)
         case reasons.OwnershipHold(diff):
@@ -64,12 +64,12 @@ def describe_wait(state: GateState, settings: Settings) -> str:
     """Say what a gate that is not open waits for. The text is constant while the state lasts."""
     if state is GateState.UNCONFIGURED:
         return "the configuration is not loaded yet"
-    subject, agents = "DNS updates", len(settings.agents)
+    subject, total = "DNS updates", len(settings.agents)
     if state is GateState.AFTER_STALL:
         subject = "dnslb was briefly unresponsive (event loop stall), so withdrawals"
-    if agents == 1:
+    if total == 1:
         return f"{subject} wait until every endpoint has been checked"
-    return f"{subject} wait until {settings.quorum} of {agents} agents have checked every endpoint"
+    return f"{subject} wait until {settings.quorum} of {total} agents have checked every endpoint"
 
 
 def describe_gate(gate: StartupGate, settings: Settings) -> str | None:
@@ -86,12 +86,12 @@ def _explain_update(diff: RRsetDifference, added: Sequence[str], withdrawn: Sequ
     text = _explain_difference(diff, added, withdrawn)
     if diff.ownership == "drifted":
         return text
-    if diff.existing is not None and not added and not withdrawn:
-        return f"from {diff.existing.ttl} to {diff.ttl} s"
+    if diff.rrset is not None and not added and not withdrawn:
+        return f"from {diff.rrset.ttl} to {diff.ttl} s"
     overrides = {
         address: override
         for address in (*added, *withdrawn)
-        if (override := describe_causing_override(diff.balancer, address, adds=address in added))
+        if (override := describe_causing_override(diff.balancer, address, is_add=address in added))
     }
     return prefix_with_overrides(overrides, added, withdrawn, text) if overrides else text
 
@@ -100,47 +100,47 @@ def _explain_difference(d: RRsetDifference, added: Sequence[str], withdrawn: Seq
     """Explain part of a difference: an external edit, a removed address, or the health decision."""
     if d.ownership == "drifted":
         return "reverting a change made outside dnslb"
-    balancer, selection = d.balancer, describe_selection(d.balancer)
-    if not (unconfigured := sorted(d.unconfigured.intersection(withdrawn))):
-        return selection
+    balancer, selection_text = d.balancer, describe_selection(d.balancer)
+    if not (unconfigured_addrs := sorted(d.stray_values.intersection(withdrawn))):
+        return selection_text
     # Avoid "no longer": an address that was added outside dnslb was never configured.
     location = "among the discovered endpoints" if balancer.lb.sources else "in the configuration"
-    text = f"{_name_part_of_change(unconfigured, added, withdrawn)} not {location}"
+    text = f"{_clause_subject(unconfigured_addrs, added, withdrawn)} not {location}"
     if d.ownership == "unmanaged":
         text = "replacing an unmanaged record"
     # Healthy addresses that take their place need no explanation of their own.
-    are_healthy = balancer.desired.rule == "verdict" and balancer.healthy.issuperset(added)
-    explains_all = len(unconfigured) == len(withdrawn) and (are_healthy or not added)
-    return text if explains_all else f"{text}; {selection}"
+    are_healthy = balancer.choice.rule == "verdict" and balancer.healthy.issuperset(added)
+    explains_all = len(unconfigured_addrs) == len(withdrawn) and (are_healthy or not added)
+    return text if explains_all else f"{text}; {selection_text}"
 
 
-def _name_part_of_change(
-    addresses: Sequence[str], added: Sequence[str], withdrawn: Sequence[str]
+def _clause_subject(
+    addresses: Sequence[str], added_addrs: Sequence[str], withdrawn_addrs: Sequence[str]
 ) -> str:
     """Return the start of a clause about some addresses of a change, e.g. ``192.0.2.1 is``.
 
     The change's description already lists its addresses, so a pronoun stands for all of them.
     """
-    if set(addresses) == {*added, *withdrawn}:
+    if set(addresses) == {*added_addrs, *withdrawn_addrs}:
         return "it is" if len(addresses) == 1 else "they are"
     return f"{join_limited(addresses, _ADDRESSES_SHOWN_MAX)} {is_or_are(addresses)}"
 
 
 def prefix_with_overrides(
-    overrides: Mapping[str, str], added: Sequence[str], withdrawn: Sequence[str], reason: str
+    overrides: Mapping[str, str], added_ips: Sequence[str], removed_ips: Sequence[str], reason: str
 ) -> str:
     """Prefix ``reason`` with the overrides that caused a change, each listed once.
 
     ``overrides`` maps addresses to descriptions of their overrides. The text says which addresses
     an override applies to, unless it applies to all that change.
     """
-    addresses: dict[str, list[str]] = {}
+    addrs_by_override: dict[str, list[str]] = {}
     for address, text in overrides.items():
-        addresses.setdefault(text, []).append(address)
-    is_shared = len(addresses) == 1 and len(overrides) == len(added) + len(withdrawn)
+        addrs_by_override.setdefault(text, []).append(address)
+    is_shared = len(addrs_by_override) == 1 and len(overrides) == len(added_ips) + len(removed_ips)
     clauses = [
-        text if is_shared else f"{_name_part_of_change(part, added, withdrawn)} {text}"
-        for text, part in addresses.items()
+        text if is_shared else f"{_clause_subject(addrs, added_ips, removed_ips)} {text}"
+        for text, addrs in addrs_by_override.items()
     ]
     if (omitted_count := len(clauses) - _OVERRIDES_SHOWN_MAX) > 0:
         clauses[_OVERRIDES_SHOWN_MAX:] = [plural(omitted_count, "more override")]
@@ -152,8 +152,8 @@ def _describe_ownership_hold(d: RRsetDifference) -> str:
     if not d.wanted:
         family = "IPv6" if d.key.rtype == "AAAA" else "IPv4"
         effect = f"delete it, because dnslb has no {family} address to publish"
-    elif d.existing is not None and d.before == d.wanted:
-        effect = f"change only its TTL, from {d.existing.ttl} to {d.ttl} s"
+    elif d.rrset is not None and d.before == d.wanted:
+        effect = f"change only its TTL, from {d.rrset.ttl} to {d.ttl} s"
     state = f"was changed outside dnslb{describe_external_edit(d.before, d.wanted)}"
     if d.ownership == "unmanaged":
         state = f"({join_limited(d.before)}) is an existing record that dnslb does not manage yet"
@@ -163,18 +163,18 @@ def _describe_ownership_hold(d: RRsetDifference) -> str:
 def _describe_wildcard_hold(hold: reasons.WildcardHold) -> str:
     differences, wildcard = hold
     owner, values = differences[0].key.name, [value for d in differences for value in d.wanted]
-    branch = wildcard.branch(name := plain_name(owner))
+    branch = wildcard.top_ancestor(name := plain_name(owner))
     scope = f"names below {name}" if branch == name else f"{branch} and other names below it"
     text = (
         f"{owner} is currently answered by the wildcard {wildcard.owner}; its own record "
         f"({join_limited(values)}) would override the wildcard, and {scope} would stop resolving"
     )
-    lost = wildcard.lost_rtypes(d.key.rtype for d in differences)
-    return f"{text}. The name would lose its {', '.join(lost)} records" if lost else text
+    rtypes = wildcard.lost_rtypes(d.key.rtype for d in differences)
+    return f"{text}. The name would lose its {', '.join(rtypes)} records" if rtypes else text
 
 
 def _describe_configuration_hold(hold: reasons.ConfigurationHold) -> str:
-    changes = (("withdraw", hold.withdrawn), ("add", hold.added))
+    changes = (("withdraw", hold.withdrawn_addresses), ("add", hold.added_addresses))
     parts = [f"{action} {join_limited(addresses)}" for action, addresses in changes if addresses]
     if hold.ttl is not None:
         parts.append(f"set the TTL to {hold.ttl}")
@@ -187,9 +187,9 @@ def _describe_configuration_hold(hold: reasons.ConfigurationHold) -> str:
 def _describe_limit_hold(hold: reasons.LimitHold) -> str:
     (d, addresses, limit), detail = hold, ""
     if limit is not None:
-        key = "max-withdraw-total" if limit.is_global else "max-withdraw"
+        setting_key = "max-withdraw-total" if limit.is_global else "max-withdraw"
         window_text = "minute" if limit.window_s == 60 else f"{limit.window_s:g} s"
-        detail = f" ({key} = {limit.share * 100:g}% per {window_text})"
+        detail = f" ({setting_key} = {limit.share * 100:g}% per {window_text})"
     return (
         f"withdrawing {join_limited(addresses)} from {d.key} exceeds the withdrawal limit{detail} "
         f"and needs approval; {_explain_difference(d, (), addresses)}"

@@ -43,13 +43,13 @@ def describe_selection(balancer: Balancer) -> str:
     return balancer.view.explanation
 
 
-def describe_causing_override(balancer: Balancer, address: str, *, adds: bool) -> str | None:
+def describe_causing_override(balancer: Balancer, address: str, *, is_add: bool) -> str | None:
     """Describe the override whose start or end added or withdrew an address, or return None."""
     if override := balancer.overrides.active.get(address):
-        is_redundant = adds and balancer.dampers[address].damped_state == "healthy"
-        if (override.kind == "force-up") == adds and not is_redundant:
+        is_redundant = is_add and balancer.dampers[address].damped_state == "healthy"
+        if (override.kind == "force-up") == is_add and not is_redundant:
             return explanations.describe_override_briefly(override)
-    elif (ended := balancer.overrides.ended.get(address)) and (ended.kind == "force-up") != adds:
+    elif (ended := balancer.overrides.ended.get(address)) and (ended.kind == "force-up") != is_add:
         return explanations.describe_override_briefly(ended, has_ended=True)
     return None
 
@@ -57,15 +57,15 @@ def describe_causing_override(balancer: Balancer, address: str, *, adds: bool) -
 def describe_exempt_cordons(lb: LoadBalancer, exemptions: Mapping[str, CordonExemption]) -> str:
     """Name the cordoned nodes that stay in DNS, with the reasons; "" if there are none."""
     clauses = []
-    for why in dict.fromkeys(exemptions.values()):
+    for cause in dict.fromkeys(exemptions.values()):
         nodes = dict(lb.cordoned)
-        names = list(dict.fromkeys(nodes[a] for a, reason in exemptions.items() if reason is why))
+        names = list(dict.fromkeys(nodes[a] for a, reason in exemptions.items() if reason is cause))
         reason = {
             CordonExemption.NO_OTHER_ADDRESS: "no uncordoned endpoint is available",
             CordonExemption.NO_OTHER_IPV4: "no uncordoned IPv4 endpoint is available",
             CordonExemption.NO_OTHER_IPV6: "no uncordoned IPv6 endpoint is available",
             CordonExemption.MIN_PUBLISHED: f"min-published is {lb.policy.min_published_text}",
-        }[why]
+        }[cause]
         clauses.append(
             f"{'node' if len(names) == 1 else 'nodes'} {join_limited(names, 3)} {is_or_are(names)} "
             f"cordoned in Kubernetes but not drained from DNS, because {reason}"
@@ -73,40 +73,40 @@ def describe_exempt_cordons(lb: LoadBalancer, exemptions: Mapping[str, CordonExe
     return "; ".join(clauses)
 
 
-class SelectionText:
-    """Words one selection; ``unchecked`` has the addresses that have no check result yet."""
+class SelectionExplainer:
+    """Words one selection; ``unchecked_addrs`` has the addresses that have no check result yet."""
 
     def __init__(
-        self, lb: SelectionInput, desired: DesiredAddresses, unchecked: Collection[str] = ()
+        self, lb: SelectionInput, desired: DesiredAddresses, unchecked_addrs: Collection[str] = ()
     ) -> None:
-        self._lb, self._desired, self._unchecked = lb, desired, unchecked
+        self._lb, self._desired, self._unchecked = lb, desired, unchecked_addrs
         self._noun = "target" if lb.policy.is_cname else "address"
         self._plural_noun = "targets" if lb.policy.is_cname else "addresses"
 
     def sentence(self) -> str:
         """Return the explanation, with one clause for each reason."""
-        return "; ".join(map(self._clause, self._desired.reasons))
+        return "; ".join(map(self._describe_reason, self._desired.reasons))
 
-    def _clause(self, reason: SelectionReason) -> str:  # A flat match.
+    def _describe_reason(self, reason: SelectionReason) -> str:  # A flat match.
         rule_effect, subjects, sources, _ = reason
         policy = self._lb.policy
         match rule_effect:
             case Why.BEST_PRIORITY | Why.BEST_PRIORITY_UNKNOWN:
                 clauses = self._describe_priority(rule_effect) + self._last_resort_clauses(subjects)
-                return "; ".join([self._counts(), *clauses])
+                return "; ".join([self._summary(), *clauses])
             case Why.RECOVERY_GRACE:
                 return (
-                    f"{_stay_in_dns(subjects)} for up to {policy.up_after_s + RECOVERY_GRACE_S:g} "
+                    f"{_stays_clause(subjects)} for up to {policy.up_after_s + RECOVERY_GRACE_S:g} "
                     "s after a total outage, to spread the load"
                 )
             case Why.MIN_PUBLISHED:
                 setting = f"min-published = {policy.min_published_text}"
-                return f"{', '.join(subjects)} {_stay(subjects)} in DNS ({setting})"
+                return f"{', '.join(subjects)} {_verb(subjects)} in DNS ({setting})"
             case Why.FAIL_STATIC:
                 return self._unknown(self._describe_kept(subjects, "DNS is unchanged"))
             case Why.AWAITING_REPLACEMENT:
                 return (
-                    f"{join_limited(list(subjects))} (no longer configured) {_stay(subjects)} in "
+                    f"{join_limited(list(subjects))} (no longer configured) {_verb(subjects)} in "
                     f"DNS until {_describe_awaited(self._desired.awaited_addresses, list(sources))}"
                 )
             case Why.ALL_DOWN_POLICY | Why.REPUBLISHED | Why.REPUBLISHED_OVER_STANDBY:
@@ -119,23 +119,23 @@ class SelectionText:
                 )
             case Why.BEST_TARGET:
                 best = preferred_target(self._lb)
-                return f"{self._counts()}; {best.address.removesuffix('.')} {self._target(best)}"
+                return f"{self._summary()}; {best.address.removesuffix('.')} {self._target(best)}"
             case Why.AWAITING_TARGET:
                 return (
                     f"{join_limited(list(subjects)[:1])} is no longer configured, but stays in DNS "
                     f"until {_describe_awaited([*self._desired.awaited_addresses, *sources], ())}"
                 )
             case Why.TARGET_KEPT:
-                effect = "the current record is kept" if self._lb.published else "DNS is unchanged"
+                effect = "the current record is kept" if self._lb.dns_addrs else "DNS is unchanged"
                 is_unknown = self._desired.rule == "unknown"
-                return self._unknown(effect) if is_unknown else f"{self._counts()}, so {effect}"
+                return self._unknown(effect) if is_unknown else f"{self._summary()}, so {effect}"
             case Why.AWAITING_PRIMARY:
                 return (
                     f"waiting up to {PRIMARY_WAIT_S:g} s for the first health state of "
                     f"{join_limited(list(subjects), 3)}; DNS is unchanged"
                 )
 
-    def _counts(self) -> str:
+    def _summary(self) -> str:
         """Count the addresses by state, e.g. ``2 of 3 addresses healthy, 1 drained``.
 
         An address that awaits failback approval counts as healthy. One whose site is drained counts
@@ -155,8 +155,8 @@ class SelectionText:
             if count:
                 text += f", {count} {state}"
         # An address of unknown health that stays in DNS gets a clause of its own.
-        if self._unchecked and (new := set(self._unchecked).difference(self._lb.published or ())):
-            text += f", {len(new)} {explanations.NOT_CHECKED_TEXT}"
+        if self._unchecked and (addrs := set(self._unchecked).difference(self._lb.dns_addrs or ())):
+            text += f", {len(addrs)} {explanations.NOT_CHECKED_TEXT}"
         return text
 
     def _all_candidates_phrase(self) -> str:
@@ -177,7 +177,7 @@ class SelectionText:
             c.address for c in lb.serving if c.state == "unknown" and c.priority == priority
         ]:
             pronoun = "its" if len(unknown_addresses) == 1 else "their"
-            clauses.append(f"{_stay_in_dns(unknown_addresses)} while {pronoun} health is unknown")
+            clauses.append(f"{_stays_clause(unknown_addresses)} while {pronoun} health is unknown")
         return clauses
 
     def _last_resort_clauses(self, selection: Collection[str]) -> list[str]:
@@ -195,7 +195,7 @@ class SelectionText:
         if best.state == "unknown":
             return "stays in DNS while its health is unknown"
         if any(c.priority == best.priority for c in alternatives):
-            return "is already published and still healthy" if best.published else "is listed first"
+            return "is already published and still healthy" if best.is_in_dns else "is listed first"
         if alternatives:
             return f"has the best priority ({best.priority}) of the available targets"
         if best.last_resort:
@@ -232,17 +232,17 @@ class SelectionText:
 
     def _describe_kept(self, kept_addresses: Collection[str], all_kept_text: str) -> str:
         """Say which addresses stay in DNS: ``all_kept_text`` if all do, and "" if none."""
-        published, kept_addresses = self._lb.published or (), frozenset(kept_addresses)
-        still_published = [address for address in published if address in kept_addresses]
-        if len(still_published) == len(published):
+        published_addrs, kept_addresses = self._lb.dns_addrs or (), frozenset(kept_addresses)
+        still_published = [address for address in published_addrs if address in kept_addresses]
+        if len(still_published) == len(published_addrs):
             return all_kept_text
-        return _stay_in_dns(still_published) if still_published else ""
+        return _stays_clause(still_published) if still_published else ""
 
     def _describe_all_down(self, rule_effect: Why, subjects: Collection[str]) -> str:
         """Explain what is published while all addresses are down."""
-        policy, published, head = self._lb.policy, self._lb.published, self._counts()
+        policy, published, text = self._lb.policy, self._lb.dns_addrs, self._summary()
         if policy.when_all_down == "fallback" and not policy.fallback:
-            head += f", and the fallback {join_limited(policy.fallback_names)} has no known address"
+            text += f", and the fallback {join_limited(policy.fallback_names)} has no known address"
         subject_text = f"{join_limited(sorted(subjects), 3)} {is_or_are(subjects)}"
         if self._desired.rule != "keep":
             effect = f", so {_ALL_DOWN_EFFECTS[self._desired.rule]}"
@@ -251,32 +251,32 @@ class SelectionText:
         elif rule_effect is Why.REPUBLISHED_OVER_STANDBY:
             effect = f", so {subject_text} added back as a last resort, in place of the standby"
         elif published:
-            effect = self._effect_of_keeping(set(subjects))
+            effect = self._describe_keep_effect(set(subjects))
         else:
             return (
-                f"{head}, so {'DNS is unchanged' if published is None else 'no record is created'}"
+                f"{text}, so {'DNS is unchanged' if published is None else 'no record is created'}"
             )
-        return f"{head}{effect} (when-all-down = {policy.when_all_down})"
+        return f"{text}{effect} (when-all-down = {policy.when_all_down})"
 
-    def _effect_of_keeping(self, kept: set[str]) -> str:
-        configured = {c.address for c in self._lb.candidates}
-        address_text = join_limited(sorted(kept), 3)
-        if kept <= self._lb.excluded() or not kept.isdisjoint(self._lb.history.withdrawn_s):
-            if kept == configured:
-                address_text = "it" if len(kept) == 1 else "they"
-            return f"; {address_text} {_stay(kept)} in DNS as a last resort"
-        if kept.isdisjoint(configured):
-            return f", so DNS keeps {address_text}, which {is_or_are(kept)} not among the endpoints"
-        clause = self._describe_kept(kept, "the current records are kept")
+    def _describe_keep_effect(self, ips: set[str]) -> str:
+        configured_addrs = {c.address for c in self._lb.candidates}
+        address_text = join_limited(sorted(ips), 3)
+        if ips <= self._lb.excluded() or not ips.isdisjoint(self._lb.history.withdrawn_s):
+            if ips == configured_addrs:
+                address_text = "it" if len(ips) == 1 else "they"
+            return f"; {address_text} {_verb(ips)} in DNS as a last resort"
+        if ips.isdisjoint(configured_addrs):
+            return f", so DNS keeps {address_text}, which {is_or_are(ips)} not among the endpoints"
+        clause = self._describe_kept(ips, "the current records are kept")
         return clause and f", so {clause}"
 
 
-def _stay(addresses: Collection[str]) -> str:
+def _verb(addresses: Collection[str]) -> str:
     return "stays" if len(addresses) == 1 else "stay"
 
 
-def _stay_in_dns(addresses: Collection[str]) -> str:
-    return f"{join_limited(list(addresses), 3)} {_stay(addresses)} in DNS"
+def _stays_clause(addresses: Collection[str]) -> str:
+    return f"{join_limited(list(addresses), 3)} {_verb(addresses)} in DNS"
 
 
 def _describe_awaited(addresses: Sequence[str], sources: Sequence[str]) -> str:

@@ -33,7 +33,7 @@ from dnslb.decide.status.alerts.overrides import next_override_warning_s, overri
 from dnslb.decide.status.alerts.zones import missing_zone_alert, zone_lookup_alerts
 from dnslb.decide.status.change_history import ChangeHistory
 from dnslb.decide.status.detection_text import describe_detection_problem
-from dnslb.decide.status.failover_alerts import BlockedFailoverAlerts
+from dnslb.decide.status.failover_alerts import FailoverAlertBuilder
 from dnslb.decide.status.failover_watchdog import FailoverWatchdog
 from dnslb.decide.status.plan_text import describe_gate
 from dnslb.decide.status.zone_view import build_zone_view
@@ -68,7 +68,7 @@ _STATUS_INTERVAL_S = 0.2
 An update is still published at once after an operator command, a change of the configuration or the
 lease, and when writes become blocked or unblocked while waiting for the agents.
 """
-_MANY_CHANGES, _SLOW_STATUS_INTERVAL_S = 2000, 0.5
+_MANY_CHANGES_THRESHOLD, _SLOW_STATUS_INTERVAL_S = 2000, 0.5
 _FEW_CHANGES = 250
 """If the status lists at most this many DNS changes, a new status is published whenever a write
 starts.
@@ -124,10 +124,10 @@ class StatusBuilder:
         self._balancers: Mapping[str, Balancer] = {}
         self._balancer_views: Mapping[str, LoadBalancerView] = {}
         self._zone_views: Mapping[str, ZoneView] = {}
-        self._sites = _SiteTotals()
+        self._site_totals = _SiteTotals()
         self._alert_list = AlertList()
         self._watchdog = FailoverWatchdog(zones, store, history, queue.held_changes)
-        self._blocked_alerts: list[StatusAlert] = []
+        self._failover_alerts: list[StatusAlert] = []
         self._changes: tuple[ChangeView, ...] = ()
         self._reverted_edits: list[ChangeView] = []
         """The applied changes that reverted external edits, newest first."""
@@ -146,11 +146,11 @@ class StatusBuilder:
         context: PassContext,
         evaluated_names: Collection[str],
         votes: VoteCount,
-        fenced_out: FencedOutLease | None,
+        fenced_lease: FencedOutLease | None,
         counters: Mapping[str, float],
         actions: Iterable[Action],
     ) -> Generator[None, None, Status | None]:
-        """Return a new status, or None if rate limiting defers it until `next_due`.
+        """Return a new status, or None if rate limiting defers it until `next_due_mono`.
 
         ``evaluated_names`` has the load balancers that may have changed in this pass, and
         ``actions`` the pass's actions so far.
@@ -165,14 +165,14 @@ class StatusBuilder:
         yield from self._update_blocked_failovers(context, votes, evaluated_names)
         yield from self._update_zones(settings, now)
         self._update_changes()
-        self._update_released(context.balancers)
+        self._update_released_names(context.balancers)
         self._update_detection_problems()
-        agents, sites = agent_views(self._agents), self._sites.views(operator)
-        self._restart_deadlines = _restarting_agents(agents, settings, now)
+        agents, sites = agent_views(self._agents), self._site_totals.views(operator)
+        self._restart_deadlines = _agent_restart_deadlines(agents, settings, now)
         alerts, is_starting = self._agent_alerts(agents, settings, now)
         alerts += self._gate_alerts(context, agents)
-        alerts += self._blocked_alerts
-        alerts += self._general_alerts(context, sites, fenced_out)
+        alerts += self._failover_alerts
+        alerts += self._general_alerts(context, sites, fenced_lease)
         digests = self._active_config.mismatched_config
         self._revision += 1
         self.latest_status = Status(
@@ -212,32 +212,32 @@ class StatusBuilder:
         return self.latest_status
 
     def _update_detection_problems(self) -> None:
-        for name in sorted(self._detector.changed_problems):
-            problem = self._detector.problems.get(name)
+        for name in sorted(self._detector.changed_problem_names):
+            problem = self._detector.problems_by_name.get(name)
             text = None if problem is None else describe_detection_problem(name, problem)
             self._alert_list.update_check_detection(name, text)
-        self._detector.changed_problems.clear()
+        self._detector.changed_problem_names.clear()
 
     def _update_blocked_failovers(
-        self, context: PassContext, votes: VoteCount, evaluated: Collection[str]
+        self, context: PassContext, votes: VoteCount, lb_names: Collection[str]
     ) -> Iterator[None]:
         """Run the watchdog, and rebuild its alerts if it scanned."""
-        watchdog, cast = self._watchdog, self._agents.raw_vote_count(votes)
+        watchdog, tally = self._watchdog, self._agents.raw_vote_count(votes)
         previously_blocked = watchdog.blocked_failovers
-        yield from watchdog.scan(context, cast, evaluated, zones_changed=bool(self._changed_zones))
+        yield from watchdog.scan(context, tally, lb_names, zones_changed=bool(self._changed_zones))
         if watchdog.blocked_failovers is previously_blocked:
             return
-        builder = BlockedFailoverAlerts(
+        builder = FailoverAlertBuilder(
             context,
             self._zones,
             self._queue,
             self._store.error,
-            self._detector.problems,
-            awaits_anchors=cast.states != votes.states,
+            self._detector.problems_by_name,
+            awaits_anchors=tally.states != votes.states,
         )
-        self._blocked_alerts = []
+        self._failover_alerts = []
         for alert in builder.build(watchdog.blocked_failovers, watchdog.possibly_down):
-            self._blocked_alerts.append(alert)
+            self._failover_alerts.append(alert)
             yield
 
     def _agent_alerts(
@@ -257,14 +257,14 @@ class StatusBuilder:
         if self._started_mono is None or now.mono < self._started_mono + _AGENT_START_GRACE_S:
             return agent_alerts(agents, settings, False, self._restart_deadlines), True
         stale_agents = [agent for agent in agents if not agent.fresh]
-        new = {one.name for one in stale_agents if one.report is None and now.mono < due[one.name]}
-        expected = {("agent-silent", name) for name in new}
+        new = {a.name for a in stale_agents if a.report is None and now.mono < due[a.name]}
+        expected_alert_keys = {("agent-silent", name) for name in new}
         is_starting = 0 < len(new) == len(stale_agents) > len(agents) - settings.quorum
         if is_starting:
-            expected.add(("no-quorum-of-agents", "agents"))
+            expected_alert_keys.add(("no-quorum-of-agents", "agents"))
         alerts = agent_alerts(agents, settings, True, self._restart_deadlines)
         return [
-            alert for alert in alerts if (alert.kind, alert.subject) not in expected
+            alert for alert in alerts if (alert.kind, alert.subject) not in expected_alert_keys
         ], is_starting
 
     def _should_defer(self, context: PassContext, actions: Iterable[Action]) -> bool:
@@ -284,7 +284,7 @@ class StatusBuilder:
         )
         if any(isinstance(action, urgent_types) for action in actions):
             return False
-        has_many_changes = len(self._changes) > _MANY_CHANGES
+        has_many_changes = len(self._changes) > _MANY_CHANGES_THRESHOLD
         until_mono = self.latest_status.at.mono + (
             _SLOW_STATUS_INTERVAL_S if has_many_changes else _STATUS_INTERVAL_S
         )
@@ -292,7 +292,7 @@ class StatusBuilder:
             self._deferred_until_mono = until_mono
         return self._deferred_until_mono is not None
 
-    def next_due(self, now: Now) -> float | None:
+    def next_due_mono(self, now: Now) -> float | None:
         """Return when a new status is due even if no event arrives."""
         due = [self._deferred_until_mono, self._gate_alert_mono, *self._restart_deadlines.values()]
         due += (*self._first_report_due.values(), self._watchdog.due_mono)
@@ -322,20 +322,20 @@ class StatusBuilder:
         return startup_gate_alerts(reason, agents, context.settings)
 
     def _general_alerts(
-        self, context: PassContext, sites: Iterable[SiteView], fenced_out: FencedOutLease | None
+        self, context: PassContext, sites: Iterable[SiteView], fenced_lease: FencedOutLease | None
     ) -> list[StatusAlert]:
         """Return alerts about settings, zone lookups, sites, storage, releases and overrides."""
         settings, operator, now = context.settings, self._store.operator, context.now
         alerts = read_only_alerts(settings)
         if settings.providers:
-            alerts += zone_lookup_alerts(self._zones.lookups.failures(), settings, now)
+            alerts += zone_lookup_alerts(self._zones.lookups.failures_by_name(), settings, now)
             names_without_zone = self._zones.lookups.names_without_zone()
             alerts += [missing_zone_alert(n, settings.provider_of(n)) for n in names_without_zone]
         alerts += site_alerts(sites)
         if context.lease is not None and self._store.error is not None:
             alerts.append(state_store_alert(self._store.error))
-        if fenced_out is not None:
-            alerts.append(fenced_out_alert(fenced_out.reason))
+        if fenced_lease is not None:
+            alerts.append(fenced_out_alert(fenced_lease.reason))
         if context.lease is not None or settings.dry_run:
             # A follower cannot tell: the leader may have a name that its own configuration lacks.
             alerts += self._unconfigured_name_alerts()
@@ -348,9 +348,9 @@ class StatusBuilder:
         """Return the alerts for owned or active names that this leader's configuration lacks."""
         missing = self._active_config.missing_names
         suffixes = tuple(template_name(key)[1:] for key in missing if key != template_name(key))
-        removed = (n for n in self._released_names if n not in missing and not n.endswith(suffixes))
+        names = (n for n in self._released_names if n not in missing and not n.endswith(suffixes))
         deletion_states = self._store.undeclared.states
-        alerts = released_name_alerts(removed, self._store.operator, self._zones, deletion_states)
+        alerts = released_name_alerts(names, self._store.operator, self._zones, deletion_states)
         if missing:
             alerts.append(leader_lacks_names_alert(sorted(missing)))
         return alerts
@@ -366,12 +366,12 @@ class StatusBuilder:
             self._balancers = balancers
             for name in views.keys() - balancers.keys():
                 del views[name]
-                self._sites.replace_counts(name, {})
+                self._site_totals.replace_counts(name, {})
                 self._alert_list.update_load_balancer(name, None, settings)
         for name in evaluated_names:
             if name in balancers and (view := balancers[name].view) is not None:
                 views[name] = view
-                self._sites.replace_counts(name, view.sites)
+                self._site_totals.replace_counts(name, view.sites)
                 self._alert_list.update_load_balancer(name, view, settings)
                 yield
         self._balancer_views = views
@@ -379,7 +379,7 @@ class StatusBuilder:
     def _update_zones(self, settings: Settings, now: Now) -> Iterator[None]:
         """Rebuild the views and alerts of zones that changed, or whose alert is due to escalate."""
         changed_zones, self._changed_zones = self._changed_zones, set()
-        changed_zones.update(self._alert_list.zones_due.pop_due(now.mono))
+        changed_zones.update(self._alert_list.zone_escalation_times.pop_due(now.mono))
         if not changed_zones:
             return
         views = dict(self._zone_views)
@@ -417,7 +417,7 @@ class StatusBuilder:
             if (rrset := owned_rrsets.get(key))
         }
 
-    def _update_released(self, balancers: Mapping[str, Balancer]) -> None:
+    def _update_released_names(self, balancers: Mapping[str, Balancer]) -> None:
         """Recompute the released names (owned but not configured) if either set changed."""
         decisions = self._store.decisions
         cache_key = (decisions.names_revision, decisions.load_count, id(balancers))
@@ -427,7 +427,7 @@ class StatusBuilder:
             self._released_names = tuple(sorted(names))
 
 
-def _restarting_agents(
+def _agent_restart_deadlines(
     agents: Iterable[AgentView], settings: Settings, now: Now
 ) -> dict[str, float]:
     """Return the agents that stopped reporting recently, with the end of their grace periods.
@@ -435,7 +435,7 @@ def _restarting_agents(
     An agent that was disconnected or disregarded lost its vote before its last report expired. It
     gets no grace period, which would lower the severity of alerts that are already firing.
     """
-    expired_mono = {
+    expiry_by_agent = {
         agent.name: agent.seen_mono + settings.report_max_age_s
         for agent in agents
         if not agent.fresh and agent.seen_mono is not None
@@ -443,7 +443,7 @@ def _restarting_agents(
     }
     return {
         name: expiry_mono + _AGENT_RESTART_GRACE_S
-        for name, expiry_mono in expired_mono.items()
+        for name, expiry_mono in expiry_by_agent.items()
         if expiry_mono <= now.mono < expiry_mono + _AGENT_RESTART_GRACE_S
     }
 
@@ -454,7 +454,7 @@ class _SiteTotals:
     def __init__(self) -> None:
         self._counts_by_balancer: dict[str, Mapping[str, SiteCounts]] = {}
         self._balancers_per_site: Counter[str] = Counter()
-        self._counts: dict[str, SiteCounts] = {}
+        self._counts_by_site: dict[str, SiteCounts] = {}
 
     def replace_counts(self, lb: str, counts: Mapping[str, SiteCounts]) -> None:
         """Replace a load balancer's contribution to the per-site address counts.
@@ -464,11 +464,11 @@ class _SiteTotals:
         old_counts = self._counts_by_balancer.pop(lb, {})
         if counts:
             self._counts_by_balancer[lb] = counts
-        for change, sign in ((old_counts, -1), (counts, 1)):
-            for site, delta in change.items():
+        for site_counts, sign in ((old_counts, -1), (counts, 1)):
+            for site, delta in site_counts.items():
                 self._balancers_per_site[site] += sign
-                totals = self._counts.get(site, SiteCounts())
-                self._counts[site] = SiteCounts(
+                totals = self._counts_by_site.get(site, SiteCounts())
+                self._counts_by_site[site] = SiteCounts(
                     *(a + sign * b for a, b in zip(totals, delta, strict=True))
                 )
 
@@ -480,6 +480,6 @@ class _SiteTotals:
                 counts,
                 operator.overrides.get((ANY_SCOPE, to_subject(site))),
             )
-            for site, counts in sorted(self._counts.items())
+            for site, counts in sorted(self._counts_by_site.items())
             if counts.total
         )

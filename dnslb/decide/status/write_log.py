@@ -30,7 +30,7 @@ _IDS_LOGGED_MAX = 20
 TEST_WRITE_DONE = (
     "wrote the test record _dnslb-reload TXT to check that the name servers load the zone file"
 )
-UNANSWERED = "the provider's response was lost, but the change was applied"
+NO_ACK_NOTE = "the provider's response was lost, but the change was applied"
 
 
 class WriteLog:
@@ -42,7 +42,7 @@ class WriteLog:
         self._balancers = balancers
         self._claimed_zones: list[str] = []
         """The zones whose ownership markers were claimed in the current pass."""
-        self._healthy_when_sent: dict[str, dict[str, int]] = {}
+        self._sent_healthy_counts: dict[str, dict[str, int]] = {}
         """For each write in flight, by plan id, how many addresses of each name were healthy."""
         self._logged_held_ids: set[str] = set()
 
@@ -50,17 +50,17 @@ class WriteLog:
         text = f"the cluster now uses the configuration of the leader, {leader}"
         self._log.log("configuration", text, now, digest=digest)
 
-    def log_held(self, held_changes: Mapping[str, HeldChange], now: Now) -> None:
+    def log_held_changes(self, held_changes: Mapping[str, HeldChange], now: Now) -> None:
         """Log each change that is newly held."""
-        for id_ in sorted(held_changes.keys() - self._logged_held_ids):
-            if held_changes[id_].dropped_by is None:
-                text = f"change {id_} is held: {held_changes[id_].change.reason}"
-                addresses = join_limited(sorted(held_changes[id_].addresses))
-                self._log.log("held", text, now, id=id_, addresses=addresses)
+        for held_id in sorted(held_changes.keys() - self._logged_held_ids):
+            if held_changes[held_id].dropped_by is None:
+                text = f"change {held_id} is held: {held_changes[held_id].change.reason}"
+                addresses_text = join_limited(sorted(held_changes[held_id].addresses))
+                self._log.log("held", text, now, id=held_id, addresses=addresses_text)
         self._logged_held_ids = set(held_changes)
 
     def on_lookup_failed(self, name: str, failure: Failure, is_new: bool, now: Now) -> None:
-        self._log.count("read_failures")
+        self._log.increment("read_failures")
         if is_new:
             self._log.log("zone-error", f"{name}: {failure.sentence}", now)
 
@@ -77,7 +77,7 @@ class WriteLog:
             self._log.log("fence", text, now)
 
     def on_marker_failed(self, zone: str, failure: Failure, now: Now, *, is_claim: bool) -> None:
-        self._log.count("fence_failures")
+        self._log.increment("fence_failures")
         text = f"zone {zone}: {failure.sentence}"
         if is_claim:
             self._log.log_failure("zone-error", text, failure, now)
@@ -94,38 +94,38 @@ class WriteLog:
         self._log.log("place", text, now)
 
     def on_read_failed(self, zone: str, failure: Failure, now: Now) -> None:
-        self._log.count("read_failures")
+        self._log.increment("read_failures")
         text = f"failed to read zone {zone}: {failure.sentence}"
         self._log.log_failure("zone-error", text, failure, now)
 
     def on_write_sent(self, plan: Plan) -> None:
         balancers = self._balancers.by_name
         names = (change.key.name for change in plan.changes if change.key.name in balancers)
-        self._healthy_when_sent[plan.id] = {name: balancers[name].healthy_count for name in names}
+        self._sent_healthy_counts[plan.id] = {name: balancers[name].healthy_count for name in names}
 
     def on_write_ended(
         self, outcome: WriteOutcome, approvals: Approvals, proxied: list[ExpectedRRset], now: Now
     ) -> None:
         plan, result, zone = outcome.plan, outcome.result, outcome.plan.zone
-        healthy_counts = self._healthy_when_sent.pop(plan.id, {})
+        healthy_counts = self._sent_healthy_counts.pop(plan.id, {})
         if isinstance(result, Failure):
             if result.kind != "gated":
-                self._log.count("write_failures", zone)
+                self._log.increment("write_failures", zone)
                 text = f"failed to update zone {zone}: {result.sentence}"
                 ids = ",".join(change_id(zone, change) for change in plan.changes[:_IDS_LOGGED_MAX])
                 self._log.log_failure("write-failed", text, result, now, plan=plan.id, id=ids)
             return
-        self._log.count("writes", zone)
+        self._log.increment("writes", zone)
         ids_by_key: dict[RRsetKey, list[str]] = {}
-        for id_, (key, _) in approvals.items():
-            ids_by_key.setdefault(key, []).append(id_)
+        for approval_id, (key, _) in approvals.items():
+            ids_by_key.setdefault(key, []).append(approval_id)
         for change in plan.changes:
             text = self._describe_applied(zone, change, healthy_counts.get(change.key.name))
-            held = {"held": ",".join(ids_by_key[change.key])} if change.key in ids_by_key else {}
-            self._log.log("applied", text, now, plan=plan.id, id=change_id(zone, change), **held)
-        self._log_proxied(proxied, now)
+            fields = {"held": ",".join(ids_by_key[change.key])} if change.key in ids_by_key else {}
+            self._log.log("applied", text, now, plan=plan.id, id=change_id(zone, change), **fields)
+        self._log_proxied_rrsets(proxied, now)
         for notice in result.notices:
-            self._log.count("write_notices", zone)
+            self._log.increment("write_notices", zone)
             self._log.log("notice", f"zone {zone}: {notice}", now, plan=plan.id)
 
     def _describe_applied(self, zone: str, change: Change, healthy_when_sent: int | None) -> str:
@@ -136,39 +136,39 @@ class WriteLog:
             return f"zone {zone}: {change.reason}"
         reason, balancer = change.reason, self._balancers.by_name.get(change.key.name)
         if balancer is not None and healthy_when_sent is not None:
-            total = len(balancer.dampers)
-            before, after = (len(one.values) if one else 0 for one in (change.before, change.after))
+            address_count = len(balancer.dampers)
+            n_old, n_new = (len(rr.values) if rr else 0 for rr in (change.before, change.after))
             healthy_now = balancer.healthy_count
             reason = explanations.with_current_health(
-                reason, healthy_when_sent, healthy_now, total, after - before
+                reason, healthy_when_sent, healthy_now, address_count, n_new - n_old
             )
         return change_event(change.key, reason)
 
     def on_confirmed_by_read(
         self, zone: str, writes: list[UnconfirmedWrite], proxied: list[ExpectedRRset], now: Now
     ) -> None:
-        changes = [(replace(c, reason=f"{c.reason} ({UNANSWERED})"), id_) for c, id_, _ in writes]
+        changes = [(replace(c, reason=f"{c.reason} ({NO_ACK_NOTE})"), id_) for c, id_, _ in writes]
         self._history.record_confirmed_by_read(zone, changes, now)
-        self._log_proxied(proxied, now)
+        self._log_proxied_rrsets(proxied, now)
         for change, plan_id in changes:
             text = change_event(change.key, change.reason)
             self._log.log("applied", text, now, plan=plan_id, id=change_id(zone, change))
 
-    def _log_proxied(self, rrsets: list[ExpectedRRset], now: Now) -> None:
+    def _log_proxied_rrsets(self, rrsets: list[ExpectedRRset], now: Now) -> None:
         for rrset in rrsets:
-            self._log.count("published")
+            self._log.increment("published")
             text = (
                 "change verified through the provider's API; the name is proxied, so clients do "
                 "not have to wait for a TTL to expire"
             )
             self._log_published(rrset, text, now)
-        self._history.record_published(rrsets, now, proxied=True)
+        self._history.record_published(rrsets, now, is_proxied=True)
 
     def on_verified(self, seen: list[ConfirmedRRset], test_write: str | None, now: Now) -> None:
         for rrset, elapsed_s in seen:
             if rrset.plan_id is None:
                 continue
-            self._log.count("published")
+            self._log.increment("published")
             # A test write changes no record, so seeing the records does not show that it passed.
             if rrset.plan_id != test_write:
                 text = f"verified on all queried name servers after {elapsed_s:.2f} s"
@@ -176,8 +176,8 @@ class WriteLog:
         self._history.record_published((entry.expected for entry in seen), now)
 
     def _log_published(self, rrset: ExpectedRRset, text: str, now: Now) -> None:
-        id_ = self._history.unverified_ids.pop(rrset.key, "")
-        self._log.log("published", f"{rrset.key}: {text}", now, plan=rrset.plan_id, id=id_)
+        pending_id = self._history.unverified_ids.pop(rrset.key, "")
+        self._log.log("published", f"{rrset.key}: {text}", now, plan=rrset.plan_id, id=pending_id)
 
     def on_lag_report(self, report: VerificationReport, overdue: frozenset[str], now: Now) -> None:
         """Log once when a name server becomes overdue, and once when it has caught up."""

@@ -42,7 +42,7 @@ def describe_unserved(reason: UnservedReason) -> str:
     return f"not updated, because {_UNSERVED_TEXTS[reason.cause].format(reason.detail)}"
 
 
-def describe_block(zone: ZoneState, settings: Settings) -> str | None:
+def describe_write_block(zone: ZoneState, settings: Settings) -> str | None:
     """Return why the zone's planned changes are not being sent, or None if nothing blocks them."""
     if zone.write_block == "startup":
         return describe_wait(GateState.FIRST_ROUND, settings)
@@ -50,21 +50,21 @@ def describe_block(zone: ZoneState, settings: Settings) -> str | None:
 
 
 def build_zone_view(zone: ZoneState, settings: Settings) -> ZoneView:
-    streak, provider = zone.current_failure, settings.provider_of(zone.name)
+    failure_streak, provider = zone.current_failure, settings.provider_of(zone.name)
     return ZoneView(
         name=zone.name,
         last_read_wall=zone.read_wall,
         last_success_wall=zone.success_wall,
         in_flight=bool(zone.plans_in_flight),
-        failures=streak.failures if streak else 0,
-        error=streak.error if streak else None,
-        failed_wall=streak.last_wall if streak else None,
+        failures=failure_streak.failures if failure_streak else 0,
+        error=failure_streak.error if failure_streak else None,
+        failed_wall=failure_streak.last_wall if failure_streak else None,
         refused=zone.refused_names,
         refused_addresses=zone.quarantine.refused_addresses,
-        blocked=describe_block(zone, settings),
+        blocked=describe_write_block(zone, settings),
         lagging=zone.lagging,
         unasked=zone.unqueried,
-        not_serving=zone.not_serving,
+        not_serving=zone.non_serving_servers,
         unverified=provider.unverified or zone.unverified,
         provider=provider.name,
         is_verified=provider.unverified is None and not provider.guesses,
@@ -72,8 +72,8 @@ def build_zone_view(zone: ZoneState, settings: Settings) -> ZoneView:
         is_answered=zone.is_answered,
         confirmed_wall=zone.confirmed_wall,
         vanished_until=zone.vanished_until,
-        silent=zone.silent,
+        silent=zone.is_silent,
         unconfirmed_names=frozenset(key.name for key in (*zone.keys_in_flight(), *zone.unanswered)),
-        proxied=zone.behind_proxy,
+        proxied_lbs=zone.actively_proxied_names,
         blockers=zone.all_blockers(settings),
     )

@@ -48,23 +48,23 @@ class WritesInFlight:
 
     def send(self, intent: Intent, lease: Lease, settings: Settings, now: Now) -> list[Action]:
         """Run the final safety check on a plan, and return its `ApplyPlan` action."""
-        zone, plan, changes, _, made = intent
+        zone, plan, changes, _, ts = intent
         self._zones.changed.add(zone.name)
         is_failover = any(change.key.name in zone.quarantine.failover_names for change in changes)
-        write_plan = Plan(zone.name, tuple(changes), lease.term, zone.basis, made.boot, is_failover)
+        write_plan = Plan(zone.name, tuple(changes), lease.term, zone.basis, ts.boot, is_failover)
         if write_plan.id in zone.plans_in_flight:
             return []
         owned_names = {name for name in self._zones.names_in(zone.name) if name in settings.by_name}
         try:
-            write_plan.check(owned_names | self._store.deletions)
-        except PlanRefused as e:
-            plan.problems.append(UnsafePlan(zone.name, e))
+            write_plan.validate(owned_names | self._store.deletions)
+        except PlanRefused as error:
+            plan.problems.append(UnsafePlan(zone.name, error))
             return []
         zone.plans_in_flight[write_plan.id] = write_plan
-        self._zones.pacing.record_write(zone.name)
+        self._zones.pacer.record_write(zone.name)
         zone.note_write(settings.provider_of(zone.name).capabilities.pause_s, now.mono)
         # A write that omits an approved addition must not use up its approval.
-        addresses = {v for c in changes for one in (c.before, c.after) if one for v in one.values}
+        addresses = {v for c in changes for rr in (c.before, c.after) if rr for v in rr.values}
         self.approvals[write_plan.id] = {
             id_: approval for id_, approval in plan.approvals.items() if approval[1] <= addresses
         }
@@ -109,32 +109,32 @@ class WritesInFlight:
             self._verification.start_verifying(zone, {c.key: plan.id for c in plan.changes}, now)
         if any(view.is_test_write for view in self._history.record_applied(plan, now)):
             self._verification.test_writes[plan.zone] = plan.id
-        self._remember_written(plan, receipt, () if zone is None else zone.keys_in_flight())
+        self._record_as_owned(plan, receipt, () if zone is None else zone.keys_in_flight())
         changed_keys = {change.key for change in plan.changes}
-        for id_, (key, addresses) in approvals.items():
+        for approval_id, (key, addresses) in approvals.items():
             if key in changed_keys:
-                self._consume_approval(id_, key, addresses)
+                self._consume_approval(approval_id, key, addresses)
 
-    def _remember_written(
-        self, plan: Plan, receipt: WriteReceipt, in_flight: Collection[RRsetKey]
+    def _record_as_owned(
+        self, plan: Plan, receipt: WriteReceipt, keys_in_flight: Collection[RRsetKey]
     ) -> None:
         """Record the RRsets of a successful write as owned by dnslb.
 
         The values come from the provider's receipt, because the provider may have changed the TTL.
         """
         decisions = self._store.decisions
-        stored = {rrset.key: rrset for rrset in receipt.rrsets}
+        rrsets = {rrset.key: rrset for rrset in receipt.rrsets}
         decisions.remember(receipt.rrsets, receipt.proxied, receipt.attributes)
         for change in plan.changes:
-            after, old_owned = change.after, decisions.owned.get(change.key)
+            rrset, old_owned = change.after, decisions.owned.get(change.key)
             new_owned = None
-            if after is not None:
-                new_owned = owned_after_write(plan.zone, stored.get(change.key, after), after.ttl)
+            if rrset is not None:
+                new_owned = owned_after_write(plan.zone, rrsets.get(change.key, rrset), rrset.ttl)
                 # Restoring an RRset that someone else deleted does not change its origin.
                 is_new = change.before is None and not (old_owned and old_owned.values)
                 if is_new and table_of(change.key.name, decisions.settings.name_tables):
                     new_owned = replace(new_owned, created=True)
-            if change.key in in_flight and old_owned is not None:
+            if change.key in keys_in_flight and old_owned is not None:
                 # Another write to this RRset is still in flight. Store its addresses as well, so
                 # that the next leader recognizes them as written by dnslb.
                 new_owned = new_owned or OwnedRRset(plan.zone, old_owned.ttl, ())
@@ -147,7 +147,7 @@ class WritesInFlight:
 
     def _consume_approval(self, approval_id: str, key: RRsetKey, addresses: frozenset[str]) -> None:
         """Mark the approval of a written change as used, and stop holding its addresses."""
-        self._store.decisions.guard.release_held(key, addresses)
+        self._store.decisions.guard.release_held_addresses(key, addresses)
         self._store.mark_consumed(held_ids=[approval_id])
 
     def confirm_unanswered(self, zone: ZoneState, now: Now) -> None:
@@ -159,20 +159,20 @@ class WritesInFlight:
         visible_keys = {key for key in zone.unanswered if key.name not in zone.shadowed}
         confirmed_writes: list[UnconfirmedWrite] = []
         for key in sorted(visible_keys - zone.keys_in_flight()):
-            zone_rrset, known = zone.rrsets.get(key), decisions.owned.get(key)
-            sent = reversed(zone.unanswered.pop(key))
-            done = next((write for write in sent if write.change.is_applied_in(zone_rrset)), None)
-            if done is None:
+            zone_rrset, entry = zone.rrsets.get(key), decisions.owned.get(key)
+            tries = reversed(zone.unanswered.pop(key))
+            match = next((write for write in tries if write.change.is_applied_in(zone_rrset)), None)
+            if match is None:
                 continue
-            new_rrset = done.change.after
-            if known is not None and zone_rrset and new_rrset and zone_rrset.ttl != new_rrset.ttl:
+            new_rrset = match.change.after
+            if entry is not None and zone_rrset and new_rrset and zone_rrset.ttl != new_rrset.ttl:
                 decisions.set_owned(key, owned_after_write(zone.name, zone_rrset, new_rrset.ttl))
-            elif known is not None and not matches_our_write(zone_rrset, known):
-                ttl, values = (zone_rrset.ttl, zone_rrset.values) if zone_rrset else (known.ttl, ())
+            elif entry is not None and not matches_our_write(zone_rrset, entry):
+                ttl, values = (zone_rrset.ttl, zone_rrset.values) if zone_rrset else (entry.ttl, ())
                 decisions.set_owned(key, OwnedRRset(zone.name, ttl, values))
-            for id_, addresses in done.approvals.items():
-                self._consume_approval(id_, key, addresses)
-            confirmed_writes.append(done)
+            for approval_id, addresses in match.approvals.items():
+                self._consume_approval(approval_id, key, addresses)
+            confirmed_writes.append(match)
         if confirmed_writes:
             plan_ids = {write.change.key: write.plan_id for write in confirmed_writes}
             self._verification.start_verifying(zone, plan_ids, now)

@@ -30,7 +30,7 @@ class Intent(NamedTuple):
     changes: list[Change]
     version: int
     """The changes may be sent once the decisions up to this version number are durably stored."""
-    made: Now
+    time: Now
     """When the changes were decided."""
 
 
@@ -41,11 +41,11 @@ def _effects(changes: Iterable[Change]) -> list[object]:
 
 def _owned_with_intent(zone: str, change: Change, old_owned: OwnedRRset | None) -> OwnedRRset:
     """Return the ownership record of an RRset that ``change`` is about to write."""
-    old_rrset, after = change.before, change.after
-    values, intended = old_rrset.values if old_rrset else (), after.values if after else ()
+    old_rrset, rrset = change.before, change.after
+    values, intended = old_rrset.values if old_rrset else (), rrset.values if rrset else ()
     if old_owned is None:
         return OwnedRRset(
-            zone, old_rrset.ttl if old_rrset else after.ttl if after else 0, values, intended
+            zone, old_rrset.ttl if old_rrset else rrset.ttl if rrset else 0, values, intended
         )
     if change.cause == "drift":
         # The addresses now in DNS are someone else's, so do not record them as written by dnslb.
@@ -75,7 +75,7 @@ class WriteIntents:
             # The new plan has the same changes as the one that it replaces, so keep the earlier
             # decision time. With a later time, the write would have to wait for another Raft
             # heartbeat to confirm the lease (`safety.md` 1.8).
-            now = discarded_intent.made
+            now = discarded_intent.time
         # Send the plan only when the current version of the decisions is stored. That version
         # records both the intended write and the withdrawals that it uses from the withdrawal
         # limit.
@@ -86,26 +86,26 @@ class WriteIntents:
         self.discarded |= {name: self.by_zone.pop(name) for name in zones if name in self.by_zone}
 
     @property
-    def has_durable(self) -> bool:
+    def can_send_plan(self) -> bool:
         """Whether a plan could be sent now."""
         oldest_intent = next(iter(self.by_zone.values()), None)
-        return oldest_intent is not None and oldest_intent.version <= self._decisions.committed
+        return oldest_intent is not None and oldest_intent.version <= self._decisions.stored_version
 
     @property
     def awaits_commit(self) -> bool:
         """Whether a plan waits for a commit."""
         newest_intent = next(reversed(self.by_zone.values()), None)
-        return newest_intent is not None and newest_intent.version > self._decisions.committed
+        return newest_intent is not None and newest_intent.version > self._decisions.stored_version
 
-    def pop_durable(self, unevaluated: WorkQueue) -> list[Intent]:
+    def pop_durable(self, unevaluated_names: WorkQueue) -> list[Intent]:
         """Remove and return up to `WORK_PER_PASS` plans whose intent is durable.
 
-        A plan stays if one of its names is ``unevaluated``, because it may be outdated.
+        A plan stays if one of its names is ``unevaluated_names``, because it may be outdated.
         """
         durable_zones = [
             name
             for name, intent in islice(self.by_zone.items(), WORK_PER_PASS)
-            if intent.version <= self._decisions.committed
-            and not any(change.key.name in unevaluated for change in intent.changes)
+            if intent.version <= self._decisions.stored_version
+            and not any(change.key.name in unevaluated_names for change in intent.changes)
         ]
         return [self.by_zone.pop(name) for name in durable_zones]

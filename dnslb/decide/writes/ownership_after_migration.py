@@ -53,7 +53,7 @@ class RelocatedOwnership:
         self._not_owned_versions: dict[str, int] = {}
         # Maps each name that an ownership marker lists, but that is no longer configured, to its
         # zone. The entry is removed once the name's records have been read.
-        self.listed_names: dict[str, str] = {}
+        self.zone_by_listed_name: dict[str, str] = {}
 
     @property
     def _settings(self) -> Settings:
@@ -70,7 +70,7 @@ class RelocatedOwnership:
         settled_zones = [
             zone_name
             for zone_name, version in self._not_owned_versions.items()
-            if decisions.committed >= version or not is_leader
+            if decisions.stored_version >= version or not is_leader
         ]
         for name in settled_zones:
             del self._not_owned_versions[name]
@@ -103,7 +103,7 @@ class RelocatedOwnership:
             return frozenset()
         zone.marker_errors = None
         token = event.token
-        set_aside_keys = self._store.decisions.set_aside_rrsets(zone.name).keys()
+        set_aside_keys = self._store.decisions.relocated_rrsets(zone.name).keys()
         # A marker with `UNOWNED_EPOCH` does not prove that the records are ours, because an
         # operator can write one to any zone from the command line.
         is_own_marker = (
@@ -134,7 +134,7 @@ class RelocatedOwnership:
         ]
         if left and all(rrset.zone != zone.name for rrset in self._store.decisions.owned.values()):
             for name in left:
-                self.listed_names[name] = zone.name
+                self.zone_by_listed_name[name] = zone.name
                 self._zones.assign_name(name, zone.name)
 
     def record_reading(self, zone: ZoneState, now: Now) -> None:
@@ -146,33 +146,33 @@ class RelocatedOwnership:
         """
         capabilities = self._settings.provider_of(zone.name).capabilities
         decisions = self._store.decisions
-        for name in [n for n, z in self.listed_names.items() if z == zone.name]:
+        for name in [n for n, z in self.zone_by_listed_name.items() if z == zone.name]:
             if name in zone.names_read:
-                del self.listed_names[name]
+                del self.zone_by_listed_name[name]
                 for key, rrset in zone.rrsets.items():
                     if key.name == name and name not in self._settings.by_name:
                         decisions.set_owned(key, OwnedRRset(zone.name, rrset.ttl, rrset.values))
         if zone.name not in decisions.zones_with_unknown_ownership or capabilities.marked:
             return
-        set_aside_rrsets = decisions.set_aside_rrsets(zone.name)
+        set_aside_rrsets = decisions.relocated_rrsets(zone.name)
         visible_names = zone.names_read - zone.shadowed
         changed_keys = {
             key
-            for key, one in set_aside_rrsets.items()
-            if key.name in visible_names and not matches_our_write(zone.rrsets.get(key), one)
+            for key, entry in set_aside_rrsets.items()
+            if key.name in visible_names and not matches_our_write(zone.rrsets.get(key), entry)
         }
         unchanged_keys = set_aside_rrsets.keys() - changed_keys
         # An absent RRset proves nothing. One that matches an unconfirmed write of ours does.
         has_proof = any(key in zone.rrsets for key in unchanged_keys if key.name in visible_names)
         self._resolve_ownership(zone, unchanged_keys if has_proof else frozenset(), now)
 
-    def _resolve_ownership(self, zone: ZoneState, ours: AbstractSet[RRsetKey], now: Now) -> None:
-        """Keep the RRsets in ``ours`` as owned, forget the zone's others, and report any loss."""
+    def _resolve_ownership(self, zone: ZoneState, keys: AbstractSet[RRsetKey], now: Now) -> None:
+        """Keep the RRsets in ``keys`` as owned, forget the zone's others, and report any loss."""
         decisions = self._store.decisions
-        set_aside_keys = decisions.set_aside_rrsets(zone.name).keys()
-        decisions.resolve_ownership(zone.name, ours)
-        for name in {key.name for key in ours}:
+        set_aside_keys = decisions.relocated_rrsets(zone.name).keys()
+        decisions.resolve_ownership(zone.name, keys)
+        for name in {key.name for key in keys}:
             if name not in self._zones.name_zones:
                 self._zones.assign_name(name, zone.name)
-        if ours != set_aside_keys:
-            self._listener.on_ownership_lost(zone.name, now, is_partial=bool(ours))
+        if keys != set_aside_keys:
+            self._listener.on_ownership_lost(zone.name, now, is_partial=bool(keys))

@@ -25,7 +25,7 @@ from dnslb.model.dns.records import Plan
 class PlanQueue:
     """The zones that wait to be planned, with withdrawals first.
 
-    A zone is queued (``queued``) after its records, its load balancers or the shared inputs have
+    A zone is queued (``backlog``) after its records, its load balancers or the shared inputs have
     changed. It may then have to wait until all its names are evaluated (``_incomplete_zones``), or
     until the guard has seen all withdrawals of a mass failure (``_pending_withdrawals``). Queueing
     a zone discards its unsent plan.
@@ -54,7 +54,7 @@ class PlanQueue:
         """The zones that may have to withdraw an address; they are planned first."""
         self._failing_names: set[str] = set()
         """The names that have, or may have, a failed or drained address to withdraw."""
-        self.queued = WorkQueue(self.withdrawing_zones.__contains__)
+        self.backlog = WorkQueue(self.withdrawing_zones.__contains__)
         self._incomplete_zones: set[str] = set()
         """The zones that will be planned only once all their names have been evaluated.
 
@@ -64,17 +64,17 @@ class PlanQueue:
         """By zone, the withdrawals that wait until those of all zones can be checked against the
         limit together.
         """
-        self.limit_checked = WorkQueue()
+        self.checked_zones = WorkQueue()
         """The zones whose withdrawals were checked against the withdrawal limit, but whose plans
         are not finished yet.
 
         The zone with the most recent urgent change is planned first.
         """
         self._stages = (
-            self.queued,
+            self.backlog,
             self._incomplete_zones,
             self._pending_withdrawals,
-            self.limit_checked,
+            self.checked_zones,
         )
         self._cache_key: tuple[object, ...] = ()
         self._is_stalled = False
@@ -97,7 +97,7 @@ class PlanQueue:
     def _forget_zones(self, zones: Collection[str]) -> None:
         """Drop the plans and open changes of these zones."""
         for zone in zones:
-            self._drop_held(self.plans.pop(zone, None))
+            self._drop_held_changes(self.plans.pop(zone, None))
             for table in (self._unsynced_names, self._intents.by_zone, self._intents.discarded):
                 table.pop(zone, None)
             self.withdrawing_zones.discard(zone)
@@ -105,7 +105,7 @@ class PlanQueue:
         self._zones.changed.update(zones)
         self._history.forget_zones(zones)
 
-    def _drop_held(self, plan: ZonePlan | None) -> None:
+    def _drop_held_changes(self, plan: ZonePlan | None) -> None:
         for held_change in plan.held_changes if plan else ():
             self.held_changes.pop(held_change.id, None)
 
@@ -135,7 +135,7 @@ class PlanQueue:
                     self._failing_names.add(name)
                 self._unsynced_names.setdefault(zone.name, set()).add(name)
                 changed_zones.add(zone.name)
-                if self._published_addresses(name).difference(balancer.desired.addresses):
+                if self._published_addresses(name).difference(balancer.choice.addresses):
                     self.withdrawing_zones.add(zone.name)
             elif zone.name in self._incomplete_zones:
                 changed_zones.add(zone.name)
@@ -147,16 +147,16 @@ class PlanQueue:
             changed_zones.update(self.plans, self._unsynced_names, self._zones_with_deletions())
             changed_zones.update(self._incomplete_zones, self._pending_withdrawals)
         self._incomplete_zones -= changed_zones
-        self.queued.add(changed_zones)
+        self.backlog.add(changed_zones)
         self._intents.discard(changed_zones)
         if has_new_cache_key:
             self._intents.discarded.clear()
         return list(self._awaited_zones(changed_zones))
 
-    def has_failed(self, name: str, withdrawn: Iterable[str]) -> bool:
-        """Return whether any of a name's ``withdrawn`` addresses is down or drained."""
+    def is_any_out_of_service(self, name: str, withdrawn_addresses: Iterable[str]) -> bool:
+        """Return whether any of a name's ``withdrawn_addresses`` addresses is down or drained."""
         balancer = self._balancers.by_name.get(name)
-        return balancer is not None and any(map(balancer.is_out_of_service, withdrawn))
+        return balancer is not None and any(map(balancer.is_out_of_service, withdrawn_addresses))
 
     def _may_need_failover(self, balancer: Balancer) -> bool:
         """Return whether DNS may have an address of the load balancer that has to leave at once."""
@@ -165,7 +165,7 @@ class PlanQueue:
         if in_zone is None and in_store is None:
             return bool(balancer.unhealthy_addresses or balancer.excluded)
         addresses = {*(in_zone or ()), *(in_store or ())}
-        return self.has_failed(name, addresses.difference(balancer.desired.addresses))
+        return self.is_any_out_of_service(name, addresses.difference(balancer.choice.addresses))
 
     def _awaited_zones(self, changed_zones: set[str]) -> Iterator[str]:
         """Yield the zones in which a failover waits for the claim or read in progress."""
@@ -195,7 +195,7 @@ class PlanQueue:
             # A new CNAME must be planned, because the planner raises the alert if the name has to
             # wait for a cluster upgrade.
             return False
-        if balancer.awaiting_failback or decisions.guard.outages.awaiting_failback(name):
+        if balancer.awaiting_failback or decisions.guard.outages.addresses_awaiting_failback(name):
             return False
         ttl_min = inputs.settings.provider_of(zone.name).capabilities.ttl_min
         differences, equal_rrsets = diff_load_balancer(balancer, zone, decisions.owned, ttl_min)
@@ -215,25 +215,25 @@ class PlanQueue:
         if not self._is_stalled:
             return [name for name, plan in self.plans.items() if plan.is_stalled]
         intents = self._intents.by_zone.items()
-        return [name for name, one in intents if any(change.withdrawn for change in one.changes)]
+        return [name for name, i in intents if any(change.withdrawals for change in i.changes)]
 
     def _zones_with_deletions(self) -> set[str]:
         """Return the zones that contain names whose records are to be deleted."""
-        zone_of = self._zones.name_zones
-        return {zone_of[name] for name in self._store.deletions if name in zone_of}
+        zone_by_name = self._zones.name_zones
+        return {zone_by_name[name] for name in self._store.deletions if name in zone_by_name}
 
     def pop_batch(self) -> Iterator[tuple[ZoneState, list[Balancer]]]:
         """Yield as many queued zones as fit into one pass, with the load balancers to compare."""
-        deleting, budget = self._zones_with_deletions(), WORK_PER_PASS
-        while budget > 0 and (self.queued or self.limit_checked):
-            is_newer = self.queued.has_urgent or not self.limit_checked
-            name = (self.queued if is_newer else self.limit_checked).pop()
-            self.limit_checked.discard(name)
+        cleanup_zones, budget = self._zones_with_deletions(), WORK_PER_PASS
+        while budget > 0 and (self.backlog or self.checked_zones):
+            use_main_queue = self.backlog.has_urgent or not self.checked_zones
+            name = (self.backlog if use_main_queue else self.checked_zones).pop()
+            self.checked_zones.discard(name)
             self._pending_withdrawals.pop(name, None)
-            has_work = self._unsynced_names.get(name) or name in deleting or name in self.plans
+            has_work = self._unsynced_names.get(name) or name in cleanup_zones or name in self.plans
             if (zone := self._zones.by_name.get(name)) is None:
                 self._forget_zones([name])
-            elif self._zones.has_any(name, self._balancers.queue):
+            elif self._zones.has_queued_name(name, self._balancers.queue):
                 self._incomplete_zones.add(name)
                 if name in self.withdrawing_zones:
                     self._balancers.queue.mark_urgent(self._zones.names_in(name))
@@ -255,8 +255,8 @@ class PlanQueue:
 
     def _prioritize_awaited_read(self, zone: str) -> None:
         """Exempt a zone's read from pacing if a change of addresses is waiting for it."""
-        if self._zones.pacing.has_unfinished_read(zone) and any(
-            set(balancer.desired.addresses) != self._published_addresses(name)
+        if self._zones.pacer.has_unfinished_read(zone) and any(
+            set(balancer.choice.addresses) != self._published_addresses(name)
             for name, balancer in self._unsynced_balancers(zone)
         ):
             self._zones.prioritize_read(zone)
@@ -267,15 +267,15 @@ class PlanQueue:
         One failure can cause withdrawals in many zones, and the guard must judge them together.
         Zones with new withdrawals therefore wait until the withdrawals of all zones are known.
         """
-        pending = self._pending_withdrawals
+        backlog = self._pending_withdrawals
         # A name with an address to withdraw is always queued as urgent, so all withdrawals are
         # known once no urgent work is left.
-        if self._balancers.queue.has_urgent or self.queued.has_urgent:
-            pending |= {d.zone.name: d.withdrawals for d in drafts if not is_guard_result_known(d)}
-            return [draft for draft in drafts if draft.zone.name not in pending], []
-        other_withdrawals = [withdrawal for group in pending.values() for withdrawal in group]
-        self.limit_checked.add(pending)
-        pending.clear()
+        if self._balancers.queue.has_urgent or self.backlog.has_urgent:
+            backlog |= {d.zone.name: d.withdrawals for d in drafts if not is_guard_result_known(d)}
+            return [draft for draft in drafts if draft.zone.name not in backlog], []
+        other_withdrawals = [withdrawal for group in backlog.values() for withdrawal in group]
+        self.checked_zones.add(backlog)
+        backlog.clear()
         return drafts, other_withdrawals
 
     def record_plan(self, zone: ZoneState, plan: ZonePlan) -> None:
@@ -283,17 +283,17 @@ class PlanQueue:
         name = zone.name
         self._zones.changed.add(name)
         unread_names = self._unsynced_names.pop(name, set()) - zone.names_read
-        if unsynced := plan.unsynced_names | unread_names & self._zones.names_in(name):
-            self._unsynced_names[name] = unsynced
+        if unsynced_names := plan.unsynced_names | unread_names & self._zones.names_in(name):
+            self._unsynced_names[name] = unsynced_names
         else:
             self.withdrawing_zones.discard(name)
-        self._drop_held(self.plans.get(name))
+        self._drop_held_changes(self.plans.get(name))
         self.held_changes |= {hold.id: hold for hold in plan.held_changes}
-        if plan.changes or plan.waiting or plan.held_changes or plan.problems:
+        if plan.changes or plan.queued_changes or plan.held_changes or plan.problems:
             self.plans[name] = plan
         else:
             self.plans.pop(name, None)
-        self.due_times.put(name, plan.due_mono)
+        self.due_times.put(name, plan.replan_mono)
 
     def record_written(self, written_plan: Plan) -> None:
         """Mark the names whose failover was just written as in sync, to avoid planning them again.
@@ -304,7 +304,7 @@ class PlanQueue:
         plan, names = self.plans.get(written_plan.zone), self._unsynced_names.get(written_plan.zone)
         if zone is None or names is None or plan is None or zone.plans_in_flight:
             return
-        if plan.waiting or plan.held_changes or plan.problems:
+        if plan.queued_changes or plan.held_changes or plan.problems:
             return
         names.difference_update(c.key.name for c in written_plan.changes if c.cause == "health")
         if not names:

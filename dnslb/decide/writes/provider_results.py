@@ -42,11 +42,11 @@ class ProviderResults:
 
     def on_zone_lookup_ended(self, event: ZoneLookupEnded, now: Now) -> None:
         name, result = event.name, self._zones.check_zone_provider(event.name, event.result)
-        is_new = self._zones.record_lookup_result(name, result, now)
+        is_new_error = self._zones.record_lookup_result(name, result, now)
         if isinstance(result, Failure):
-            self._listener.on_lookup_failed(name, result, is_new, now)
+            self._listener.on_lookup_failed(name, result, is_new_error, now)
         if (balancer := self._balancers.by_name.get(name)) is not None:
-            is_confirmed = result == balancer.zone and result is not None and not balancer.unserved
+            is_confirmed = result == balancer.zone and result is not None and not balancer.dns_issue
             balancer.zone = self._zones.name_zones.get(name)
             if not is_confirmed:
                 self._balancers.queue.add([name])
@@ -72,10 +72,10 @@ class ProviderResults:
     def on_marker_read(self, event: MarkerRead, now: Now) -> None:
         self._zones.changed.add(event.zone)
         if event.failure is None:
-            self._compare_marker(event.zone, event.token)
+            self._reclaim_if_marker_changed(event.zone, event.token)
         self._balancers.evaluate_soon(self._relocation.record_marker(event, now))
 
-    def _compare_marker(self, name: str, token: FencingToken | None) -> None:
+    def _reclaim_if_marker_changed(self, name: str, token: FencingToken | None) -> None:
         """If ``token``, read from the zone's ownership marker, is not ours, schedule a new claim of
         the marker.
 
@@ -99,16 +99,16 @@ class ProviderResults:
             self._stop_if_fenced(result, now)
             return
         self._zones.record_provider_success(zone.name)
-        self._zones.pacing.record_read(zone.name, result.calls, now.mono)
+        self._zones.pacer.record_read(zone.name, result.calls, now.mono)
         names: Iterable[str] = self._zones.names_in(zone.name)
         if zone.is_confirmed_by(result):
-            balancers, known = self._balancers.by_name, zone.names_read & result.names
+            balancers, old_names = self._balancers.by_name, zone.names_read & result.names
             names = [
-                n for n in names if n in balancers and not (n in known and balancers[n].is_idle)
+                n for n in names if n in balancers and not (n in old_names and balancers[n].is_idle)
             ]
         if zone.record_reading(result, now):
             if result.shows_marker:
-                self._compare_marker(zone.name, result.marker)
+                self._reclaim_if_marker_changed(zone.name, result.marker)
             self._relocation.record_reading(zone, now)
             self._store.decisions.remember(zone.rrsets.values(), zone.proxied, result.attributes)
             self._writer.in_flight.confirm_unanswered(zone, now)
@@ -118,8 +118,8 @@ class ProviderResults:
         plan, in_flight = event.outcome.plan, self._writer.in_flight
         self._zones.changed.add(plan.zone)
         approvals, is_relevant = in_flight.approvals.pop(plan.id, {}), in_flight.finish_write(plan)
-        for part in event.outcome.parts():
-            self._on_part_ended(part, approvals, now, is_relevant=is_relevant)
+        for partial_outcome in event.outcome.split_by_result():
+            self._on_part_ended(partial_outcome, approvals, now, is_relevant=is_relevant)
 
     def _on_part_ended(
         self, outcome: WriteOutcome, approvals: Approvals, now: Now, *, is_relevant: bool

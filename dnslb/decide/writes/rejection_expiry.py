@@ -25,7 +25,7 @@ def lapsed_rejections(
     operator: OperatorState,
     writer: WriteDispatcher,
     guard: WithdrawalGuard,
-    unevaluated: WorkQueue,
+    unevaluated_names: WorkQueue,
     undeclared_names: UndeclaredNames,
     context: PassContext,
 ) -> list[str]:
@@ -33,45 +33,45 @@ def lapsed_rejections(
     if not operator.dropped or context.gate.is_waiting:
         return []
 
-    def is_known(name: str, kind: str) -> bool:
+    def are_holds_known(name: str, hold_kind: str) -> bool:
         """Return whether a load balancer's list of held changes of this kind is complete."""
-        if kind == "deletion":
+        if hold_kind == "deletion":
             return not undeclared_names.has_tombstone(name)
         if (balancer := context.balancers.get(name)) is None:
             return True
-        is_planned = name not in unevaluated and writer.queue.has_planned(name)
-        return is_planned and _is_settled(balancer, kind)
+        is_planned = name not in unevaluated_names and writer.queue.has_planned(name)
+        return is_planned and _is_settled(balancer, hold_kind)
 
     def has_lapsed(rejection: Approval) -> bool:
-        name, kind = rejection.lb, rejection.kind
-        if (name, kind) in unmanaged_subjects:
+        name, hold_kind = rejection.lb, rejection.kind
+        if (name, hold_kind) in unmanaged_subjects:
             # Otherwise the record could be adopted, which would apply the rejected change.
             return False
         if not name:
-            return all(is_known(lb_name, kind) for lb_name in context.balancers)
-        if kind == "withdrawal" and not any(
+            return all(are_holds_known(lb_name, hold_kind) for lb_name in context.balancers)
+        if hold_kind == "withdrawal" and not any(
             guard.episode(RRsetKey(name, rtype)) for rtype in MANAGED_RTYPES
         ):
             return True
-        if kind == "configuration" and not writer.active_configuration.is_agreed:
+        if hold_kind == "configuration" and not writer.active_configuration.is_agreed:
             # Keep the rejection of a configuration change while the members' configurations differ.
             # The change is held only when the member with the differing configuration leads, and
             # that member may become the leader again.
             return False
-        return is_known(name, kind)
+        return are_holds_known(name, hold_kind)
 
     held = writer.queue.held_changes
     unmanaged_subjects = _unmanaged_subjects(held.values())
     return [id_ for id_, entry in operator.dropped.items() if id_ not in held and has_lapsed(entry)]
 
 
-def _is_settled(balancer: Balancer, kind: str) -> bool:
+def _is_settled(balancer: Balancer, hold_kind: str) -> bool:
     """Return whether a load balancer's health is known well enough to find changes of this kind."""
     if balancer.unknown or balancer.due_mono is not None:
         return False
-    if kind in ("withdrawal", "return"):
-        return balancer.desired.rule not in ("unknown", "frozen")
-    return not balancer.desired.mirrors_dns
+    if hold_kind in ("withdrawal", "return"):
+        return balancer.choice.rule not in ("unknown", "frozen")
+    return not balancer.choice.mirrors_dns
 
 
 def _unmanaged_subjects(held_changes: Iterable[HeldChange]) -> set[tuple[str, str]]:

@@ -39,7 +39,7 @@ def proxied_among(zone: ZoneState, plans: Mapping[RRsetKey, str], now: Now) -> l
     return [
         ExpectedRRset(key, zone.rrsets.get(key), plan_id, now.mono, now.wall)
         for key, plan_id in plans.items()
-        if key.name in zone.behind_proxy
+        if key.name in zone.actively_proxied_names
     ]
 
 
@@ -75,9 +75,9 @@ class PropagationTracker:
     def configure(self, settings: Settings) -> None:
         """Use new settings, and stop verifying names that are no longer configured."""
         self._settings = settings
-        for zone, expected in self._expected.items():
-            for key in [k for k in expected if k.name not in settings.by_name]:
-                del expected[key]
+        for zone, expected_rrsets in self._expected.items():
+            for key in [k for k in expected_rrsets if k.name not in settings.by_name]:
+                del expected_rrsets[key]
                 self._changed_zones.add(zone)
 
     def start_verifying(self, zone: ZoneState, plan_ids: Mapping[RRsetKey, str], now: Now) -> None:
@@ -90,10 +90,10 @@ class PropagationTracker:
             zone.unverified = skip_reason
             return
         self._written_mono = now.mono
-        expected = self._expected.setdefault(zone.name, {})
+        expected_rrsets = self._expected.setdefault(zone.name, {})
         for key, plan_id in plan_ids.items():
-            if key.name not in zone.behind_proxy:
-                expected[key] = ExpectedRRset(
+            if key.name not in zone.actively_proxied_names:
+                expected_rrsets[key] = ExpectedRRset(
                     key, zone.rrsets.get(key), plan_id, now.mono, now.wall
                 )
         self._changed_zones.add(zone.name)
@@ -122,9 +122,9 @@ class PropagationTracker:
                 is_pending = bool(self._expected.get(name))
                 zone.is_answered = name in self._initially_queued_zones and not is_pending
         if is_leader and changed_zones:
-            self._start_old_ttls(now)
+            self._start_old_ttl_countdowns(now)
 
-    def _start_old_ttls(self, now: Now) -> None:
+    def _start_old_ttl_countdowns(self, now: Now) -> None:
         """Store when each old TTL runs out, once the name servers have stopped serving it."""
         decisions = self._store.decisions
         old_ttls = decisions.metadata.old_ttls
@@ -143,7 +143,7 @@ class PropagationTracker:
         unverified_reason = self._settings.provider_of(zone.name).unverified or zone.unverified
         return unverified_reason is not None or (zone.is_answered and not zone.lagging)
 
-    def verify_actions(self, has_backlog: bool, now: Now) -> list[Action]:
+    def due_actions(self, has_backlog: bool, now: Now) -> list[Action]:
         """Return `VerifyPropagation` actions for the zones whose expected records have changed.
 
         ``has_backlog`` is true if many DNS writes are queued. Zones that the verifier is not
@@ -166,7 +166,7 @@ class PropagationTracker:
             zone = zones.get(name)
             if zone is not None and name in batch:
                 zone.lagging, zone.unqueried, zone.unverified = (), (), None
-                zone.served_addresses, zone.silent, zone.not_serving = (), False, ()
+                zone.served_addresses, zone.is_silent, zone.non_serving_servers = (), False, ()
         return actions
 
     def _next_zones(self, has_backlog: bool, now: Now) -> set[str]:
@@ -207,28 +207,28 @@ class PropagationTracker:
             if zone.is_stale or zone.read_mono is None:
                 continue
             self._initially_queued_zones.add(name)
-            expected = self._expected.get(name, {})
+            expected_rrsets = self._expected.get(name, {})
             for key, rrset in zone.rrsets.items():
                 yield
                 lb = self._settings.by_name.get(key.name)
-                if key in expected or lb is None or key.rtype not in lb.rtypes:
+                if key in expected_rrsets or lb is None or key.rtype not in lb.rtypes:
                     continue
-                if key.name in zone.behind_proxy:
+                if key.name in zone.actively_proxied_names:
                     continue
                 if (owned_rrset := owned.get(key)) is None or matches_our_write(rrset, owned_rrset):
-                    expected[key] = ExpectedRRset(key, rrset, None, now.mono, now.wall)
+                    expected_rrsets[key] = ExpectedRRset(key, rrset, None, now.mono, now.wall)
                     self._changed_zones.add(name)
-            if expected:
-                self._expected[name] = expected
+            if expected_rrsets:
+                self._expected[name] = expected_rrsets
 
     def _drop_mismatched(self, zone: ZoneState) -> None:
         """Stop verifying RRsets that have since changed at the provider, or are now behind its
         proxy.
         """
-        expected = self._expected[zone.name]
-        for key, expectation in list(expected.items()):
-            if zone.rrsets.get(key) != expectation.rrset or key.name in zone.behind_proxy:
-                del expected[key]
+        expected_rrsets = self._expected[zone.name]
+        for key, expectation in list(expected_rrsets.items()):
+            if zone.rrsets.get(key) != expectation.rrset or key.name in zone.actively_proxied_names:
+                del expected_rrsets[key]
                 self._changed_zones.add(zone.name)
 
     def record_report(self, report: VerificationReport, now: Now) -> None:
@@ -236,10 +236,10 @@ class PropagationTracker:
         zone = self._zones.by_name.get(report.zone)
         if zone is None or not self._is_leader:
             return
-        expected = self._expected.get(zone.name, {})
-        confirmations = [s for s in report.seen if expected.get(s.expected.key) == s.expected]
+        expectations = self._expected.get(zone.name, {})
+        confirmations = [s for s in report.seen if expectations.get(s.expected.key) == s.expected]
         for confirmation in confirmations:
-            del expected[confirmation.expected.key]
+            del expectations[confirmation.expected.key]
             if confirmation.expected.plan_id is None:
                 zone.confirmed_wall = now.wall
         self._listener.on_verified(confirmations, self.test_writes.get(zone.name), now)
@@ -250,6 +250,6 @@ class PropagationTracker:
             for lag in report.lagging
             if lag.overdue or lag.server in zone.overdue_servers
         )
-        zone.lagging, zone.unqueried, zone.silent = report.lagging, report.unasked, report.silent
+        zone.lagging, zone.unqueried, zone.is_silent = report.lagging, report.unasked, report.silent
         zone.unverified, zone.served_addresses = report.unverified, report.answered
-        zone.not_serving = report.not_serving
+        zone.non_serving_servers = report.not_serving

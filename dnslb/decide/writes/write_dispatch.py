@@ -59,7 +59,7 @@ def flap_history(balancers: BalancerSet, now: Now) -> FlapHistory:
                 yield (name, address), flaps
 
 
-def _find_block(zone: ZoneState, context: PassContext) -> WriteBlock | None:
+def _find_write_block(zone: ZoneState, context: PassContext) -> WriteBlock | None:
     """Return why the zone cannot be written now, or None if it can."""
     settings, lease, now = context.settings, context.lease, context.now
     if settings.dry_run:
@@ -77,7 +77,7 @@ def _find_block(zone: ZoneState, context: PassContext) -> WriteBlock | None:
         return "in-flight" if earlier_plans and not may_replace else None
     if now.mono < zone.not_before_mono:
         return "back-off"
-    return "interval" if now.mono < zone.may_write_at(settings.upload_interval_s) else None
+    return "interval" if now.mono < zone.next_write_mono(settings.upload_interval_s) else None
 
 
 def _leaves_enough_addresses(
@@ -85,12 +85,12 @@ def _leaves_enough_addresses(
 ) -> bool:
     """Return whether ``changes`` leave their name a healthy address, and its `min-published`."""
     balancer = balancers[changes[0].key.name]
-    lb, desired = balancer.lb, set(balancer.desired.addresses)
+    lb, desired = balancer.lb, set(balancer.choice.addresses)
     rrsets = {rtype: zone.rrsets.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes}
     rrsets |= {change.key.rtype: change.after for change in changes}
-    left = desired.intersection(v for rrset in rrsets.values() if rrset for v in rrset.values)
-    has_healthy = not left.isdisjoint(balancer.healthy) or desired.isdisjoint(balancer.healthy)
-    return has_healthy and len(left) >= min(max(lb.min_published_count, 1), len(desired))
+    addresses = desired.intersection(v for rrset in rrsets.values() if rrset for v in rrset.values)
+    has_healthy = not addresses.isdisjoint(balancer.healthy) or desired.isdisjoint(balancer.healthy)
+    return has_healthy and len(addresses) >= min(max(lb.min_published_count, 1), len(desired))
 
 
 class WriteDispatcher:
@@ -135,7 +135,7 @@ class WriteDispatcher:
         guard.outages.retain_only(settings.by_name)
         for key, episode in list(guard.episodes.items()):
             if key.name not in settings.by_name:
-                guard.release_held(key, set(episode.addresses))
+                guard.release_held_addresses(key, set(episode.addresses))
         self.queue.retain_names(settings.by_name)
 
     def on_lease_lost(self) -> None:
@@ -146,7 +146,7 @@ class WriteDispatcher:
     @property
     def has_pending_work(self) -> bool:
         """Whether the last pass left work that could be planned or sent right now."""
-        return bool(self.queue.queued or self.queue.limit_checked) or self._intents.has_durable
+        return bool(self.queue.backlog or self.queue.checked_zones) or self._intents.can_send_plan
 
     def plan(
         self, evaluated_names: Iterable[str], context: PassContext
@@ -162,15 +162,15 @@ class WriteDispatcher:
         yield
         drafts: list[ZoneDraft] = []
         for zone, balancers in self.queue.pop_batch():
-            drafts.append((yield from self.planner.draft(zone, balancers, inputs)))
-        drafts, others = self.queue.select_for_guard(drafts)
-        kept_addresses = yield from apply_guard(drafts, others, self._zones.by_name, inputs)
+            drafts.append((yield from self.planner.build_draft(zone, balancers, inputs)))
+        drafts, withdrawals = self.queue.select_for_guard(drafts)
+        kept_addresses = yield from apply_guard(drafts, withdrawals, self._zones.by_name, inputs)
         zone_plans: list[tuple[ZoneState, ZonePlan, list[Change]]] = []
         for draft in drafts:
             zone, plan = draft.zone, (yield from self.planner.finish(draft, kept_addresses))
             if changes := self._adopt_plan(zone, plan, context):
                 zone_plans.append((zone, plan, changes))
-            elif zone.plans_in_flight and not (plan.changes or plan.waiting):
+            elif zone.plans_in_flight and not (plan.changes or plan.queued_changes):
                 actions.append(CancelWrite(zone.name))
         if lease is None:
             return []
@@ -178,7 +178,7 @@ class WriteDispatcher:
             # Store the active configuration before writing, so that the next leader knows which
             # configuration led to the write.
             return actions + self._store.propose_configuration(due_config, now)
-        self._store.decisions.note_guard_changes()
+        self._store.decisions.bump_version_if_guard_changed()
         for zone, plan, changes in zone_plans:
             self._intents.record(zone, plan, changes, now)
             yield
@@ -191,10 +191,10 @@ class WriteDispatcher:
         """Queue the zones to plan again; return their plans' inputs, and the zones to expedite."""
         lease, gate, now = context.lease, context.gate, context.now
         store, config = self._store, self.active_configuration
-        awaited = config.pending_digests
+        digests = config.pending_digests
         config.refresh(store.active_configuration, can_store=store.can_store_configuration(now))
-        if awaited is not None and awaited == store.active_configuration and lease is not None:
-            self._listener.on_configuration_activated(lease.holder, awaited.digest, now)
+        if digests is not None and digests == store.active_configuration and lease is not None:
+            self._listener.on_configuration_activated(lease.holder, digests.digest, now)
         decisions = store.decisions
         revision = (config.revision, decisions.load_count, decisions.names_revision)
         store.undeclared.refresh(context.settings, decisions.owned, config.differs, revision, now)
@@ -223,18 +223,18 @@ class WriteDispatcher:
     def _adopt_plan(self, zone: ZoneState, plan: ZonePlan, context: PassContext) -> list[Change]:
         """Make ``plan`` the zone's current plan, and return the changes that may be sent now."""
         self.queue.record_plan(zone, plan)
-        failovers = {
+        failover_names = {
             change.key.name
             for change in plan.changes
-            if change.key not in plan.repairs
-            and self.queue.has_failed(change.key.name, change.withdrawn)
+            if change.key not in plan.repair_keys
+            and self.queue.is_any_out_of_service(change.key.name, change.withdrawals)
         }
-        zone.quarantine.set_pending(plan.changes, failovers, context.now)
-        zone.write_block = _find_block(zone, context) if plan.changes else None
+        zone.quarantine.set_pending(plan.changes, failover_names, context.now)
+        zone.write_block = _find_write_block(zone, context) if plan.changes else None
         changes = self._select_sendable(zone, plan, context) if zone.write_block is None else []
         self._history.record_plan(zone, plan, context.settings, context.now)
         self._store.mark_consumed(names=plan.deleted_names)
-        if not (plan.changes or plan.waiting):
+        if not (plan.changes or plan.queued_changes):
             zone.clear_write_failures()
         if not changes:
             self._intents.discarded.pop(zone.name, None)
@@ -246,42 +246,44 @@ class WriteDispatcher:
         """Return the changes to send now, without those that back off or rate-limited repairs."""
         now, is_enough = context.now, partial(_leaves_enough_addresses, zone, context.balancers)
         batch_max = context.settings.provider_of(zone.name).capabilities.batch_max
-        changes = zone.quarantine.select(now, is_enough, batch_max)
+        changes = zone.quarantine.select_changes(now, is_enough, batch_max)
         if plan.changes and not changes and zone.write_errors:
             zone.write_block = "back-off"
-        repairs: set[str] = set()
-        if plan.repairs:
-            paced_keys = plan.repairs - zone.keys_in_flight()
+        repair_names: set[str] = set()
+        if plan.repair_keys:
+            paced_keys = plan.repair_keys - zone.keys_in_flight()
             urgent_names = {change.key.name for change in changes if change.key not in paced_keys}
-            repairs = {key.name for key in paced_keys} - urgent_names
-        admitted = self._zones.pacing.admit_changes(zone.name, changes, repairs, now.mono)
+            repair_names = {key.name for key in paced_keys} - urgent_names
+        admitted = self._zones.pacer.admit_changes(zone.name, changes, repair_names, now.mono)
         if changes and not admitted:
             # The selected changes only revert external edits, and the rate limit delays such
             # repairs. They may have taken the place of an urgent change in the batch, so select
             # again without them.
-            skipped_names = {key.name for key in plan.repairs}
-            skipped_names -= {c.key.name for c in plan.changes if c.key not in plan.repairs}
-            admitted = zone.quarantine.select(now, is_enough, batch_max, skipped_names)
-            admitted = [change for change in admitted if change.key not in plan.repairs]
+            skipped_names = {key.name for key in plan.repair_keys}
+            skipped_names -= {c.key.name for c in plan.changes if c.key not in plan.repair_keys}
+            admitted = zone.quarantine.select_changes(now, is_enough, batch_max, skipped_names)
+            admitted = [change for change in admitted if change.key not in plan.repair_keys]
             zone.write_block = None if admitted else "rate-limit"
         return admitted
 
     def _propose_decisions(self, now: Now) -> list[Commit]:
         """Return the commit of the new intents and other decisions, unless it is batched."""
         queue, intents = self.queue, self._intents
-        more = bool(queue.limit_checked) or queue.queued.has_urgent
+        more = bool(queue.checked_zones) or queue.backlog.has_urgent
         if queue.withdrawing_zones.isdisjoint(intents.by_zone):
-            more = more or bool(queue.queued) or len(self._balancers.by_name) > UNBATCHED_NAMES_MAX
+            more = more or bool(queue.backlog) or len(self._balancers.by_name) > UNBATCHED_NAMES_MAX
         flaps = flap_history(self._balancers, now)
-        return self._store.propose_decisions(flaps, now, awaited=intents.awaits_commit, more=more)
+        return self._store.propose_decisions(
+            flaps, now, is_urgent=intents.awaits_commit, expects_more=more
+        )
 
     def _send_durable(
         self, context: PassContext, lease: Lease
     ) -> Generator[None, None, list[Action]]:
         """Send the plans whose intent is durable, and queue again those that waited too long."""
         intents = self._intents.pop_durable(self._balancers.queue)
-        late = {i.zone.name for i in intents if context.now.mono - i.made.mono > _INTENT_AGE_S_MAX}
-        self.queue.queued.add(late)
+        late = {i.zone.name for i in intents if context.now.mono - i.time.mono > _INTENT_AGE_S_MAX}
+        self.queue.backlog.add(late)
         actions: list[Action] = []
         for intent in intents:
             if intent.zone.name not in late:
@@ -293,4 +295,4 @@ class WriteDispatcher:
         """Return `VerifyPropagation` actions for the zones whose expected records changed."""
         yield from self.verification.drop_outdated(is_leader, now)
         write_count = len(self.in_flight.approvals) + len(self._intents.by_zone)
-        return self.verification.verify_actions(is_leader and write_count > _QUEUED_WRITES_MAX, now)
+        return self.verification.due_actions(is_leader and write_count > _QUEUED_WRITES_MAX, now)

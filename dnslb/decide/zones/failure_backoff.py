@@ -28,20 +28,20 @@ class RetryBackoff:
 
     initial_s: float
     max_s: float
-    failures: int = 0
+    n_failures: int = 0
     until_mono: float = float("-inf")
     """The earliest time for the next attempt."""
 
-    def record_failure(self, mono: float) -> None:
-        self.failures += 1
-        self.until_mono = mono + exponential_wait_s(self.failures, self.initial_s, self.max_s)
+    def record_failure(self, now_mono: float) -> None:
+        self.n_failures += 1
+        self.until_mono = now_mono + exponential_wait_s(self.n_failures, self.initial_s, self.max_s)
 
     def reset(self) -> None:
         """Reset the back-off, after a success or when the cause may be gone."""
-        self.failures, self.until_mono = 0, float("-inf")
+        self.n_failures, self.until_mono = 0, float("-inf")
 
 
-def backoff_s(failures: int, failure: Failure, prompt_retries: int = 0) -> float:
+def backoff_s(failure_count: int, failure: Failure, prompt_retries: int = 0) -> float:
     """Return the seconds until the next attempt: exponential with jitter, honouring Retry-After.
 
     The first ``prompt_retries`` refusals get a short wait, because services sometimes refuse a
@@ -49,13 +49,13 @@ def backoff_s(failures: int, failure: Failure, prompt_retries: int = 0) -> float
     """
     is_refusal = failure.kind == "refused"
     initial_s, max_s = (REFUSED_S, REFUSED_S_MAX) if is_refusal else (_BACKOFF_S, BACKOFF_S_MAX)
-    if is_refusal and failures <= prompt_retries:
+    if is_refusal and failure_count <= prompt_retries:
         initial_s = _PROMPT_RETRY_S
     elif is_refusal:
-        failures -= prompt_retries
+        failure_count -= prompt_retries
     if is_refusal and failure.refused_s_max is not None:
         max_s = failure.refused_s_max
-    wait_s = exponential_wait_s(failures, initial_s, max_s) * (0.5 + failure.jitter / 2)
+    wait_s = exponential_wait_s(failure_count, initial_s, max_s) * (0.5 + failure.jitter / 2)
     return max(wait_s, failure.retry_after_s or 0.0)
 
 
@@ -77,11 +77,11 @@ class FailureStreak:
 
 def add_failure(streak: FailureStreak | None, failure: Failure, now: Now) -> FailureStreak:
     """Return the streak extended by one failure, or a new streak if ``streak`` is None."""
-    failures, since_wall = (
+    failure_count, since_wall = (
         (1, now.wall) if streak is None else (streak.failures + 1, streak.since_wall)
     )
     return FailureStreak(
-        failures,
+        failure_count,
         failure.sentence,
         since_wall,
         now.wall,

@@ -33,7 +33,7 @@ If it asks for a longer delay than this, the lookup counts as failed.
 class _ZoneLookup:
     """The state of the lookup for the zone that contains one name."""
 
-    pending_at: str | None = None
+    pending_provider: str | None = None
     """The provider whose response is pending; None if no lookup is in flight."""
     lacks_zone: bool = False
     """Whether the provider has no zone for the name."""
@@ -55,7 +55,7 @@ class ZoneLookups:
         self.by_name: dict[str, _ZoneLookup] = {}
         self.due_mono = NEVER
         """No lookup needs to be started before this time."""
-        self.in_flight: Counter[str] = Counter()
+        self.in_flight_counts: Counter[str] = Counter()
         """The number of lookups in flight at each provider."""
         # When each provider's latest lookup was started.
         self._started_mono: dict[str, float] = {}
@@ -83,30 +83,30 @@ class ZoneLookups:
             self._names_without_zone.discard(name)
 
     def _end_request(self, lookup: _ZoneLookup) -> None:
-        if lookup.pending_at is not None:
-            self.in_flight[lookup.pending_at] -= 1
-            lookup.pending_at = None
+        if lookup.pending_provider is not None:
+            self.in_flight_counts[lookup.pending_provider] -= 1
+            lookup.pending_provider = None
 
     def start_due(self, settings: Settings, assigned: Container[str], mono: float) -> list[Action]:
         """Return the request for the due lookups. The ``assigned`` names already have a zone."""
         if mono < self.due_mono:
             return []
-        idle = {n: one.not_before_mono for n, one in self.by_name.items() if one.pending_at is None}
+        idle = {n: z.not_before_mono for n, z in self.by_name.items() if z.pending_provider is None}
         self.due_mono = min((due_at for due_at in idle.values() if due_at > mono), default=NEVER)
         if not (names := [name for name, due_at in idle.items() if due_at <= mono]):
             return []
         # Look up new names first, grouped by zone, so that each zone is read and written once.
         names.sort(key=lambda n: (n in assigned, n.split(".")[::-1]))
         for name in names:
-            self.by_name[name].pending_at = provider = settings.provider_of(name).name
-            self.in_flight[provider] += 1
+            self.by_name[name].pending_provider = provider = settings.provider_of(name).name
+            self.in_flight_counts[provider] += 1
             self._started_mono[provider] = mono
         self._pacing.record_lookups([name for name in names if self.by_name[name].lacks_zone], mono)
         return [FindZones(tuple(names))]
 
     def wait_until_mono(self, provider: str, zone: ZoneState) -> float:
         """Return the time until which a zone's requests wait for its provider's lookups."""
-        if not self.in_flight[provider] or (zone.is_stale and zone.read_mono is not None):
+        if not self.in_flight_counts[provider] or (zone.is_stale and zone.read_mono is not None):
             return float("-inf")
         read_mono = float("-inf") if zone.read_mono is None else zone.read_mono
         return max(self._started_mono[provider], read_mono) + _LOOKUP_WAIT_S_MAX
@@ -126,21 +126,21 @@ class ZoneLookups:
         example, dnslb does not read a zone file within a second of an edit.
         """
         lookup, wait_s = self.by_name[name], failure.retry_after_s
-        is_first = not (lookup.was_deferred or lookup.streak)
-        if is_first and wait_s is not None and wait_s <= _DEFERRAL_S_MAX:
+        is_first_failure = not (lookup.was_deferred or lookup.streak)
+        if is_first_failure and wait_s is not None and wait_s <= _DEFERRAL_S_MAX:
             lookup.was_deferred = True
             self._retry(lookup, now.mono + wait_s)
             return False
         lookup.lacks_zone, lookup.streak = False, add_failure(lookup.streak, failure, now)
         self._names_without_zone.add(name)
         self._retry(lookup, now.mono + backoff_s(lookup.streak.failures, failure, prompt_retries=1))
-        is_new = failure.sentence not in self.logged_errors
+        is_new_error = failure.sentence not in self.logged_errors
         self.logged_errors.add(failure.sentence)
-        return is_new
+        return is_new_error
 
-    def _retry(self, lookup: _ZoneLookup, at_mono: float) -> None:
+    def _retry(self, lookup: _ZoneLookup, retry_at_mono: float) -> None:
         self._end_request(lookup)
-        lookup.not_before_mono, self.due_mono = at_mono, min(self.due_mono, at_mono)
+        lookup.not_before_mono, self.due_mono = retry_at_mono, min(self.due_mono, retry_at_mono)
 
     def end_backoff(self, names: Iterable[str] | None = None) -> None:
         """Make the lookups of ``names``, or all lookups, due now."""
@@ -152,7 +152,7 @@ class ZoneLookups:
         """Return the names for which the provider reports that it has no zone."""
         return [name for name in sorted(self._names_without_zone) if self.by_name[name].lacks_zone]
 
-    def failures(self) -> dict[str, FailureStreak]:
+    def failures_by_name(self) -> dict[str, FailureStreak]:
         """Return the names whose zone lookup is failing, with their failures."""
         streaks = ((name, self.by_name[name].streak) for name in sorted(self._names_without_zone))
         return {name: streak for name, streak in streaks if streak is not None}

@@ -46,7 +46,7 @@ class RoutineWork(IntEnum):
 
 class _Grant(NamedTuple):
     cost: Cost
-    until_mono: float
+    expires_mono: float
 
 
 class _ProviderBudget:
@@ -59,41 +59,41 @@ class _ProviderBudget:
         self.grants: dict[tuple[str, RoutineWork], _Grant] = {}
 
     def _next_request(self) -> tuple[str, RoutineWork, Cost] | None:
-        for kind, queue in self.queues.items():
+        for work_kind, queue in self.queues.items():
             for zone, cost in queue.items():
-                return zone, kind, cost
+                return zone, work_kind, cost
         return None
 
-    def _ready_mono(self, kind: RoutineWork, cost: Cost) -> float:
-        return self.budget.ready_mono(cost, _SCAN_RESERVE if kind is RoutineWork.SCAN else 0.0)
+    def _ready_mono(self, work_kind: RoutineWork, cost: Cost) -> float:
+        return self.budget.ready_mono(cost, _SCAN_RESERVE if work_kind is RoutineWork.SCAN else 0.0)
 
     @property
     def due_mono(self) -> float:
         request = self._next_request()
         return math.inf if request is None else self._ready_mono(*request[1:])
 
-    def issue_grants(self, mono: float) -> list[str]:
+    def issue_grants(self, now_mono: float) -> list[str]:
         """Reserve budget for as many waiting zones as the provider's rate limit allows now, and
         return those zones.
         """
         granted_zones = []
-        while (request := self._next_request()) and self._ready_mono(*request[1:]) <= mono:
-            zone, kind, cost = request
-            del self.queues[kind][zone]
-            self._grant(zone, kind, cost, mono)
+        while (request := self._next_request()) and self._ready_mono(*request[1:]) <= now_mono:
+            zone, work_kind, cost = request
+            del self.queues[work_kind][zone]
+            self._grant(zone, work_kind, cost, now_mono)
             granted_zones.append(zone)
         return granted_zones
 
-    def _grant(self, zone: str, kind: RoutineWork, cost: Cost, mono: float) -> None:
-        self.budget.spend(cost, mono)
-        self.grants[zone, kind] = _Grant(cost, mono + _GRANT_LIFETIME_S)
+    def _grant(self, zone: str, work_kind: RoutineWork, cost: Cost, now_mono: float) -> None:
+        self.budget.spend(cost, now_mono)
+        self.grants[zone, work_kind] = _Grant(cost, now_mono + _GRANT_LIFETIME_S)
 
     def request_grant(self, zone: str, kind: RoutineWork, cost: Cost, mono: float) -> Cost | None:
         """Request rate limit budget for a zone; return the amount granted, or None if it has to
         wait.
         """
         grant = self.grants.get((zone, kind))
-        if grant is not None and mono <= grant.until_mono:
+        if grant is not None and mono <= grant.expires_mono:
             return grant.cost
         self.queues[kind][zone] = cost
         if self._next_request() != (zone, kind, cost) or self._ready_mono(kind, cost) > mono:
@@ -102,10 +102,10 @@ class _ProviderBudget:
         self._grant(zone, kind, cost, mono)
         return cost
 
-    def drop(self, zone: str, *kinds: RoutineWork) -> None:
-        for kind in kinds:
-            self.queues[kind].pop(zone, None)
-            self.grants.pop((zone, kind), None)
+    def cancel_requests(self, zone: str, *work_kinds: RoutineWork) -> None:
+        for work_kind in work_kinds:
+            self.queues[work_kind].pop(zone, None)
+            self.grants.pop((zone, work_kind), None)
 
 
 class RateLimitPacer:
@@ -114,7 +114,7 @@ class RateLimitPacer:
     def __init__(self) -> None:
         self._settings = Settings()
         self._budgets: dict[str, _ProviderBudget] = {}
-        self._read_calls: dict[str, int] = {}
+        self._read_calls_by_zone: dict[str, int] = {}
         """By zone, the number of API calls in its last read that made any."""
         self._estimated_calls: dict[str, int] = {}
         """By zone, the calls charged in advance for a routine read that has not succeeded yet."""
@@ -125,10 +125,10 @@ class RateLimitPacer:
         self._budgets = {}
         for provider in settings.providers:
             if (limits := provider.capabilities.call_limits) is not None:
-                account = old_accounts.get(provider.name)
-                if account is None or account.limits != limits:
-                    account = _ProviderBudget(limits)
-                self._budgets[provider.name] = account
+                provider_budget = old_accounts.get(provider.name)
+                if provider_budget is None or provider_budget.limits != limits:
+                    provider_budget = _ProviderBudget(limits)
+                self._budgets[provider.name] = provider_budget
 
     def _budget_for(self, name: str) -> _ProviderBudget | None:
         if not self._budgets:
@@ -140,33 +140,33 @@ class RateLimitPacer:
         """The next time at which the provider's rate limit allows a waiting zone to make its API
         calls.
         """
-        return min((account.due_mono for account in self._budgets.values()), default=math.inf)
+        return min((budget.due_mono for budget in self._budgets.values()), default=math.inf)
 
     def issue_grants(self, mono: float) -> list[str]:
         """Give rate limit budget to the waiting zones as far as it is available, and return those
         zones.
         """
-        return [zone for account in self._budgets.values() for zone in account.issue_grants(mono)]
+        return [zone for budget in self._budgets.values() for zone in budget.issue_grants(mono)]
 
-    def forget(self, zone: str) -> None:
+    def forget_zone(self, zone: str) -> None:
         """Drop all state for a zone that no longer has any managed names."""
-        self._read_calls.pop(zone, None)
+        self._read_calls_by_zone.pop(zone, None)
         self._estimated_calls.pop(zone, None)
-        for account in self._budgets.values():
-            account.drop(zone, *RoutineWork)
+        for provider_budget in self._budgets.values():
+            provider_budget.cancel_requests(zone, *RoutineWork)
 
-    def may_read(self, zone: str, kind: RoutineWork | None, mono: float) -> bool:
-        """Return whether a read may begin now. ``kind`` is None for one that is not routine."""
-        account = self._budget_for(zone)
-        if account is None:
+    def may_read(self, zone: str, work_kind: RoutineWork | None, now_mono: float) -> bool:
+        """Return whether a read may begin now. ``work_kind`` is None for one that is not routine."""
+        provider_budget = self._budget_for(zone)
+        if provider_budget is None:
             return True
         self._estimated_calls.pop(zone, None)
-        if kind is not None:
-            cost = Cost(self._read_calls.get(zone, 1))
+        if work_kind is not None:
+            cost = Cost(self._read_calls_by_zone.get(zone, 1))
             self._estimated_calls[zone] = cost.calls
-            if account.request_grant(zone, kind, cost, mono) is None:
+            if provider_budget.request_grant(zone, work_kind, cost, now_mono) is None:
                 return False
-        account.drop(zone, RoutineWork.RECHECK, RoutineWork.SCAN)
+        provider_budget.cancel_requests(zone, RoutineWork.RECHECK, RoutineWork.SCAN)
         return True
 
     def has_unfinished_read(self, zone: str) -> bool:
@@ -177,71 +177,72 @@ class RateLimitPacer:
         """Let retries of the zone's failed read start without waiting for rate limit budget."""
         self._estimated_calls.pop(zone, None)
 
-    def record_read(self, zone: str, calls: int, mono: float) -> None:
-        """Correct the budget after a successful read, using the ``calls`` that it actually made."""
-        estimate = self._estimated_calls.pop(zone, None)
-        if (account := self._budget_for(zone)) is None:
+    def record_read(self, zone: str, call_count: int, now_mono: float) -> None:
+        """Correct the budget after a successful read, using the ``call_count`` that it actually made."""
+        estimated_calls = self._estimated_calls.pop(zone, None)
+        if (provider_budget := self._budget_for(zone)) is None:
             return
-        if calls:
-            self._read_calls[zone] = calls
-        if estimate is not None:
-            account.budget.spend(Cost(calls - estimate), mono)
+        if call_count:
+            self._read_calls_by_zone[zone] = call_count
+        if estimated_calls is not None:
+            provider_budget.budget.spend(Cost(call_count - estimated_calls), now_mono)
 
     def admit_changes(
-        self, zone: str, changes: Sequence[Change], repairs: Collection[str], mono: float
+        self, zone: str, changes: Sequence[Change], repair_names: Collection[str], now_mono: float
     ) -> list[Change]:
         """Return those of ``changes`` that the provider's rate limit allows to be written now.
 
-        Only changes to the names in ``repairs``, which revert external edits, can be delayed. The A
-        and AAAA changes of a name stay together, and a large repair is split into several writes.
+        Only changes to the names in ``repair_names``, which revert external edits, can be delayed.
+        The A and AAAA changes of a name stay together, and a large repair is split into several
+        writes.
         """
-        account = self._budget_for(zone)
-        if account is None:
+        budget = self._budget_for(zone)
+        if budget is None:
             return list(changes)
-        records: dict[str, int] = {}
+        counts: dict[str, int] = {}
         for change in changes:
-            if change.key.name in repairs:
-                records[change.key.name] = records.get(change.key.name, 0) + _record_count(change)
-        if not records:
-            account.drop(zone, RoutineWork.REPAIR)
+            if change.key.name in repair_names:
+                counts[change.key.name] = counts.get(change.key.name, 0) + _record_count(change)
+        if not counts:
+            budget.cancel_requests(zone, RoutineWork.REPAIR)
             return list(changes)
         costs: dict[str, Cost] = {}
-        read_calls, total = self._read_calls.get(zone, 1), 0
-        requested_cost = account.limits.write_cost(read_calls, next(iter(records.values())))
-        for name, count in records.items():
-            total += count
-            costs[name] = cost = account.limits.write_cost(read_calls, total)
-            if account.budget.fits_burst(cost.calls):
+        read_calls, total_records = self._read_calls_by_zone.get(zone, 1), 0
+        requested_cost = budget.limits.write_cost(read_calls, next(iter(counts.values())))
+        for name, record_count in counts.items():
+            total_records += record_count
+            costs[name] = cost = budget.limits.write_cost(read_calls, total_records)
+            if budget.budget.fits_burst(cost.calls):
                 requested_cost = cost
-        allowance = account.request_grant(zone, RoutineWork.REPAIR, requested_cost, mono)
-        left_out = {name for name, cost in costs.items() if allowance is None or cost > allowance}
-        if allowance is not None and len(left_out) == len(costs):
+        allowance = budget.request_grant(zone, RoutineWork.REPAIR, requested_cost, now_mono)
+        held_names = {name for name, cost in costs.items() if allowance is None or cost > allowance}
+        if allowance is not None and len(held_names) == len(costs):
             # More changes were added while the zone waited for rate limit budget, and the budget
             # that it got is now too small for any of them. Request budget again.
-            account.drop(zone, RoutineWork.REPAIR)
-            return self.admit_changes(zone, changes, repairs, mono)
-        return [change for change in changes if change.key.name not in left_out]
+            budget.cancel_requests(zone, RoutineWork.REPAIR)
+            return self.admit_changes(zone, changes, repair_names, now_mono)
+        return [change for change in changes if change.key.name not in held_names]
 
     def record_write(self, zone: str) -> None:
         """Record a write to the zone, which uses up any rate limit budget that was reserved for
         repairing it.
         """
-        if (account := self._budget_for(zone)) is not None:
-            account.grants.pop((zone, RoutineWork.REPAIR), None)
+        if (provider_budget := self._budget_for(zone)) is not None:
+            provider_budget.grants.pop((zone, RoutineWork.REPAIR), None)
 
     def lookup_interval_s(self, name: str) -> float:
         """Return the minimum time between two lookups of a zone that does not exist."""
-        account = self._budget_for(name)
-        return 0.0 if account is None else account.budget.interval_s(Cost(1)) / _LOOKUP_SHARE
+        budget = self._budget_for(name)
+        return 0.0 if budget is None else budget.budget.interval_s(Cost(1)) / _LOOKUP_SHARE
 
-    def record_lookups(self, names: Collection[str], mono: float) -> None:
+    def record_lookups(self, names: Collection[str], now_mono: float) -> None:
         """Charge repeated zone lookups for these names, at one call per provider."""
-        for account in {self._budget_for(name) for name in names}:
-            if account is not None:
-                account.budget.spend(Cost(1), mono)
+        for provider_budget in {self._budget_for(name) for name in names}:
+            if provider_budget is not None:
+                provider_budget.budget.spend(Cost(1), now_mono)
 
 
 def _record_count(change: Change) -> int:
     """Return how many records a change may add, remove or rewrite."""
-    old_values, after = (rrset.values if rrset else () for rrset in (change.before, change.after))
-    return len({*old_values, *after})
+    old_values, new_ips = (rrset.values if rrset else () for rrset in (change.before, change.after))
+    return len({*old_values, *new_ips})

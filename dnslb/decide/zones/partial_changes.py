@@ -19,7 +19,7 @@ IsEnough = Callable[[Sequence[Change]], bool]
 
 
 def reduce_changes(
-    changes: Sequence[Change], refusals: Counter[str], is_enough: IsEnough
+    changes: Sequence[Change], refusals: Counter[str], has_enough_addresses: IsEnough
 ) -> list[Change]:
     """Return the part of one name's ``changes`` to try next.
 
@@ -30,34 +30,34 @@ def reduce_changes(
     """
     additions = sorted((address for c in changes for address in c.added), key=refusals.__getitem__)
     if not additions:
-        return [_with_additions(change, ()) for change in changes]
+        return [_limit_additions(change, ()) for change in changes]
     least = refusals[additions[0]]
-    likely = ceil(sum(refusals[address] == least for address in additions) / 2 ** min(least, 20))
-    counts = range(likely, len(additions))
-    has_withdrawals = any(change.withdrawn for change in changes)
-    for count in (0, *counts) if has_withdrawals else counts:
-        parts = _nonempty_parts(changes, additions[:count])
-        if parts and (not has_withdrawals or is_enough(parts)):
-            return parts
+    min_count = ceil(sum(refusals[address] == least for address in additions) / 2 ** min(least, 20))
+    addition_counts = range(min_count, len(additions))
+    has_withdrawals = any(change.withdrawals for change in changes)
+    for count in (0, *addition_counts) if has_withdrawals else addition_counts:
+        partial_changes = _nonempty_parts(changes, additions[:count])
+        if partial_changes and (not has_withdrawals or has_enough_addresses(partial_changes)):
+            return partial_changes
     return list(changes)
 
 
 def _nonempty_parts(changes: Sequence[Change], allowed_addresses: Sequence[str]) -> list[Change]:
     """Return ``changes`` adding only ``allowed_addresses``; none if that empties an RRset."""
-    parts = [_with_additions(change, allowed_addresses) for change in changes]
-    parts = [part for part in parts if part.added or part.withdrawn]
+    parts = [_limit_additions(change, allowed_addresses) for change in changes]
+    parts = [part for part in parts if part.added or part.withdrawals]
     return parts if all(part.after is None or part.after.values for part in parts) else []
 
 
-def _with_additions(change: Change, allowed_addresses: Sequence[str]) -> Change:
+def _limit_additions(change: Change, allowed_addresses: Sequence[str]) -> Change:
     """Return ``change`` adding only ``allowed_addresses``; a withdrawal also keeps its TTL."""
     if change.after is None:
         return change
-    omitted = set(change.added).difference(allowed_addresses)
-    ttl = change.before.ttl if change.before and change.withdrawn else change.after.ttl
-    new_rrset = RRset(change.key, ttl, tuple(v for v in change.after.values if v not in omitted))
+    held_addrs = set(change.added).difference(allowed_addresses)
+    ttl = change.before.ttl if change.before and change.withdrawals else change.after.ttl
+    new_rrset = RRset(change.key, ttl, tuple(v for v in change.after.values if v not in held_addrs))
     if new_rrset == change.after:
         return change
-    part = replace(change, after=new_rrset)
+    subchange = replace(change, after=new_rrset)
     _, reason = split_change_reason(change.reason)
-    return replace(part, reason=change_reason(part.added, part.withdrawn, reason))
+    return replace(subchange, reason=change_reason(subchange.added, subchange.withdrawals, reason))

@@ -67,7 +67,7 @@ class _Lane(NamedTuple):
 
 
 class _LaneBackoff(NamedTuple):
-    failures: int = 0
+    failure_count: int = 0
     until_mono: float = float("-inf")
 
 
@@ -108,16 +108,16 @@ class _FailedUnit:
         is_outdated = failure_count == 1 and failure.kind in ("conflict", "unmarked")
         self.not_before_mono = now.mono + (0.0 if is_outdated else wait_s)
 
-    def retain_pending(self, pending: AbstractSet[str]) -> None:
+    def retain_pending(self, pending_addrs: AbstractSet[str]) -> None:
         """Forget the addresses that no longer need a change."""
-        parts = {attempt & pending: 0 for attempt in self.attempts if attempt & pending}
-        self.attempts = parts | {key: n for key, n in self.attempts.items() if key <= pending}
-        self.refusals = Counter({a: n for a, n in self.refusals.items() if a in pending})
+        parts = {attempt & pending_addrs: 0 for attempt in self.attempts if attempt & pending_addrs}
+        self.attempts = parts | {key: n for key, n in self.attempts.items() if key <= pending_addrs}
+        self.refusals = Counter({a: n for a, n in self.refusals.items() if a in pending_addrs})
 
 
 def _attempt_key(changes: Sequence[Change]) -> _Attempt:
     ttl = ["ttl" for c in changes if c.before and c.after and c.before.ttl != c.after.ttl]
-    return frozenset(ttl).union(*(change.withdrawn + change.added for change in changes))
+    return frozenset(ttl).union(*(change.withdrawals + change.added for change in changes))
 
 
 def _group_into_write_units(changes: Collection[Change]) -> dict[RRsetKey, list[Change]]:
@@ -126,11 +126,11 @@ def _group_into_write_units(changes: Collection[Change]) -> dict[RRsetKey, list[
     If an RRset is deleted, both RRsets of its name form one unit (with type ""), since the name may
     depend on the other one.
     """
-    removed = {change.key.name for change in changes if change.after is None}
+    names = {change.key.name for change in changes if change.after is None}
     units: dict[RRsetKey, list[Change]] = {}
     for change in changes:
         key = change.key
-        units.setdefault(RRsetKey(key.name, "") if key.name in removed else key, []).append(change)
+        units.setdefault(RRsetKey(key.name, "") if key.name in names else key, []).append(change)
     return units
 
 
@@ -143,7 +143,7 @@ class RefusalQuarantine:
         self._units: _ChangesByUnit = {}
         self._pending_since_mono: dict[RRsetKey, float] = {}
         self._suspects: dict[RRsetKey, _FailedUnit] = {}
-        self._pauses: dict[_Lane, _LaneBackoff] = {}
+        self._backoffs: dict[_Lane, _LaneBackoff] = {}
         self._blockers: Mapping[RRsetKey, Blocker] = {}
         self._disproved_blockers: set[Blocker] = set()
         """The problems that the readiness check reported, but that a successful write has shown not
@@ -156,7 +156,7 @@ class RefusalQuarantine:
         """Replace the pending changes, and forget the failures of those that are no longer due."""
         # A change that becomes a failover queues behind the failovers that are already waiting.
         new = failovers - self.failover_names
-        starts = {unit: at for unit, at in self._pending_since_mono.items() if unit.name not in new}
+        starts = {unit: ts for unit, ts in self._pending_since_mono.items() if unit.name not in new}
         self._units, self.failover_names = _group_into_write_units(changes), failovers
         self._pending_since_mono = {unit: starts.get(unit, now.mono) for unit in self._units}
         self._suspects = {u: suspect for u, suspect in self._suspects.items() if u in self._units}
@@ -165,7 +165,7 @@ class RefusalQuarantine:
 
     def clear(self) -> None:
         """Forget all pending changes and failures."""
-        self._units, self._pending_since_mono, self._suspects, self._pauses = {}, {}, {}, {}
+        self._units, self._pending_since_mono, self._suspects, self._backoffs = {}, {}, {}, {}
 
     def note_blockers(self, blockers: Mapping[RRsetKey, Blocker]) -> None:
         """Use a new result of the readiness check, which finds the RRsets that cannot be written.
@@ -188,7 +188,7 @@ class RefusalQuarantine:
 
     # ------------------------------------------------------------------------- the next write
 
-    def select(
+    def select_changes(
         self, now: Now, is_enough: IsEnough, batch_max: int, skipped_names: Collection[str] = ()
     ) -> list[Change]:
         """Return the changes to send now, most urgent first, leaving out ``skipped_names``.
@@ -197,17 +197,17 @@ class RefusalQuarantine:
         """
         lanes: dict[_Lane, dict[RRsetKey, Sequence[Change]]] = {}
         for unit, unit_changes in self._units.items():
-            suspect, part = self._suspects.get(unit), unit_changes
+            suspect, changes_to_try = self._suspects.get(unit), unit_changes
             if suspect and (
                 suspect.is_refused or (suspect.refusals and unit.name in self.failover_names)
             ):
-                part = reduce_changes(unit_changes, suspect.refusals, is_enough)
-            lane = self._lane_of(unit, part)
-            is_repeat = suspect is not None and suspect.attempts.get(_attempt_key(part))
+                changes_to_try = reduce_changes(unit_changes, suspect.refusals, is_enough)
+            lane = self._lane_of(unit, changes_to_try)
+            is_repeat = suspect is not None and suspect.attempts.get(_attempt_key(changes_to_try))
             due_mono = suspect.not_before_mono if suspect and is_repeat else now.mono
-            due_mono = max(due_mono, self._pauses.get(lane, _LaneBackoff()).until_mono)
+            due_mono = max(due_mono, self._backoffs.get(lane, _LaneBackoff()).until_mono)
             if due_mono <= now.mono and unit.name not in skipped_names:
-                lanes.setdefault(lane, {})[unit] = part
+                lanes.setdefault(lane, {})[unit] = changes_to_try
         if not lanes:
             return []
         lane = min(lanes, key=lambda candidate: (candidate.is_routine, candidate.risk))
@@ -215,9 +215,9 @@ class RefusalQuarantine:
         # Overdue changes join only a first attempt, because they may be what makes it fail.
         if lane == _Lane(False, _RiskLevel.NEW) and (new := lanes.get(_Lane(True, _RiskLevel.NEW))):
             # Take the last ones, which a routine write in flight is least likely to be writing.
-            since = self._pending_since_mono
-            overdue = [group for unit, group in new.items() if now.mono - since[unit] >= OVERDUE_S]
-            batch += overdue[-max(1, batch_max // 10) :]
+            starts = self._pending_since_mono
+            backlog = [group for unit, group in new.items() if now.mono - starts[unit] >= OVERDUE_S]
+            batch += backlog[-max(1, batch_max // 10) :]
         return [change for changes in batch for change in changes]
 
     def _lane_of(self, unit: RRsetKey, changes: Sequence[Change]) -> _Lane:
@@ -249,12 +249,12 @@ class RefusalQuarantine:
                 return failed_mono, tiebreak
             if lane.risk >= _RiskLevel.SEARCH:
                 return -batch_max(unit), -failed_mono, tiebreak
-            only_adds = not any(change.withdrawn for change in units[unit])
+            only_adds = not any(change.withdrawals for change in units[unit])
             return only_adds and lane.is_routine, self._pending_since_mono[unit], unit
 
         sorted_units = sorted(units, key=sort_key)
-        size = batch_max(sorted_units[0])
-        return [units[unit] for unit in sorted_units if batch_max(unit) == size][:size]
+        batch_size = batch_max(sorted_units[0])
+        return [units[unit] for unit in sorted_units if batch_max(unit) == batch_size][:batch_size]
 
     # ------------------------------------------------------------------------------- results
 
@@ -263,15 +263,15 @@ class RefusalQuarantine:
         units = _group_into_write_units(changes)
         is_refused = self._is_refusal(changes, failure)
         is_search = is_refused and len(units) > 1 and not failure.is_isolated
-        lanes = {unit: self._lane_of(unit, part) for unit, part in units.items()}
-        failures = max(self._pause(lane, failure, now) for lane in set(lanes.values()))
-        for unit, part in units.items():
-            lane, suspect = lanes[unit], self._suspects.setdefault(unit, _FailedUnit())
+        lane_by_unit = {unit: self._lane_of(unit, subset) for unit, subset in units.items()}
+        failure_count = max(self._pause(lane, failure, now) for lane in set(lane_by_unit.values()))
+        for unit, subset in units.items():
+            lane, suspect = lane_by_unit[unit], self._suspects.setdefault(unit, _FailedUnit())
             suspect.failed_mono = now.mono
             if is_refused:
-                suspect.record_refusal(part)
+                suspect.record_refusal(subset)
             elif lane.risk is _RiskLevel.RETRY and len(units) == 1:
-                suspect.refusals.update(address for change in part for address in change.added)
+                suspect.refusals.update(address for change in subset for address in change.added)
             # A lasting error of any kind may also be caused by a single unit.
             if (is_refused or lane.risk is _RiskLevel.RETRY) and not failure.is_isolated:
                 suspect.batch_max = (len(units) + 1) // 2
@@ -279,8 +279,8 @@ class RefusalQuarantine:
                 continue
             if is_refused or (suspect.streak and len(units) == 1):
                 suspect.streak = add_failure(suspect.streak, failure, now)
-            suspect.back_off(_attempt_key(part), lane, failure, now)
-        return failures >= _SEARCH_STEPS if is_search else not self.is_explained
+            suspect.back_off(_attempt_key(subset), lane, failure, now)
+        return failure_count >= _SEARCH_STEPS if is_search else not self.are_failures_explained
 
     def _is_refusal(self, changes: Collection[Change], failure: Failure) -> bool:
         """Return whether a failure concerns these changes rather than the zone.
@@ -293,16 +293,16 @@ class RefusalQuarantine:
 
     def _pause(self, lane: _Lane, failure: Failure, now: Now) -> int:
         """Make a lane back off, unless it does already; return its number of failed writes."""
-        pause = self._pauses.get(lane, _LaneBackoff())
-        if not lane.backs_off or now.mono < pause.until_mono:
-            return pause.failures
-        failures = pause.failures + 1
-        steps = failures // _SEARCH_STEPS if lane.risk is _RiskLevel.SEARCH else failures
+        backoff = self._backoffs.get(lane, _LaneBackoff())
+        if not lane.backs_off or now.mono < backoff.until_mono:
+            return backoff.failure_count
+        failure_count = backoff.failure_count + 1
+        steps = failure_count // _SEARCH_STEPS if lane.risk is _RiskLevel.SEARCH else failure_count
         # The units of a lane take turns, so only a shared blocker justifies a refusal's long wait.
         wait_s = backoff_s(steps, failure if lane.blockers else replace(failure, kind="temporary"))
         wait_s = min(wait_s, failure.refused_s_max or wait_s) if steps else 0.0
-        self._pauses[lane] = _LaneBackoff(failures, now.mono + wait_s)
-        return failures
+        self._backoffs[lane] = _LaneBackoff(failure_count, now.mono + wait_s)
+        return failure_count
 
     def record_success(self, changes: Collection[Change]) -> None:
         """Record a successful write, which shows that the zone does not fail as a whole.
@@ -313,14 +313,14 @@ class RefusalQuarantine:
             # A test write does not modify the RRset, so its success does not disprove a problem
             # that the readiness check found.
             self._disproved_blockers |= self._blockers_of(c for c in changes if not c.renews)
-        self._pauses = {lane: pause for lane, pause in self._pauses.items() if lane.blockers}
+        self._backoffs = {lane: pause for lane, pause in self._backoffs.items() if lane.blockers}
         self._suspects = {unit: entry for unit, entry in self._suspects.items() if entry.is_refused}
         is_fixed = False
-        for unit, part in _group_into_write_units(changes).items():
+        for unit, subset in _group_into_write_units(changes).items():
             self._pending_since_mono.pop(unit, None)
             if (suspect := self._suspects.get(unit)) is not None:
-                is_fixed |= bool(suspect.attempts.pop(_attempt_key(part), 0))
-                suspect.retain_pending(frozenset().union(*suspect.attempts) - _attempt_key(part))
+                is_fixed |= bool(suspect.attempts.pop(_attempt_key(subset), 0))
+                suspect.retain_pending(frozenset().union(*suspect.attempts) - _attempt_key(subset))
                 if not suspect.attempts:
                     del self._suspects[unit]
         if is_fixed:
@@ -328,45 +328,45 @@ class RefusalQuarantine:
 
     def end_backoff(self) -> None:
         """End all back-off, because the cause of the failures may be gone."""
-        self._pauses.clear()
+        self._backoffs.clear()
         for suspect in self._suspects.values():
             suspect.not_before_mono = float("-inf")
 
     def next_due(self, mono: float) -> float:
         """Return when the next back-off ends; infinity if there is none."""
         due_times = [suspect.not_before_mono for suspect in self._suspects.values()]
-        due_times += (pause.until_mono for pause in self._pauses.values())
+        due_times += (backoff.until_mono for backoff in self._backoffs.values())
         return min((due_mono for due_mono in due_times if due_mono > mono), default=float("inf"))
 
     # ------------------------------------------------------------------------ for the status
 
     @property
-    def _streaks(self) -> dict[RRsetKey, FailureStreak]:
+    def _streaks_by_unit(self) -> dict[RRsetKey, FailureStreak]:
         return {unit: suspect.streak for unit, suspect in self._suspects.items() if suspect.streak}
 
     @property
-    def is_explained(self) -> bool:
+    def are_failures_explained(self) -> bool:
         """Whether every failed unit is known to be the cause of its own failure."""
         return all(suspect.streak for suspect in self._suspects.values())
 
     @property
-    def names(self) -> tuple[str, ...]:
+    def refused_names(self) -> tuple[str, ...]:
         """The names that the provider refuses."""
-        return tuple(sorted({unit.name for unit in self._streaks}))
+        return tuple(sorted({unit.name for unit in self._streaks_by_unit}))
 
     @property
     def refused_addresses(self) -> dict[str, frozenset[str]]:
         """Return, by name, the addresses whose withdrawal or addition was refused."""
-        found: dict[str, frozenset[str]] = {}
-        for unit in self._streaks:
-            failed = (attempt for attempt, count in self._suspects[unit].attempts.items() if count)
-            found[unit.name] = found.get(unit.name, frozenset()).union(*failed)
-        return found
+        addrs_by_name: dict[str, frozenset[str]] = {}
+        for unit in self._streaks_by_unit:
+            ip_sets = (attempt for attempt, count in self._suspects[unit].attempts.items() if count)
+            addrs_by_name[unit.name] = addrs_by_name.get(unit.name, frozenset()).union(*ip_sets)
+        return addrs_by_name
 
     @property
     def explaining_blocker(self) -> Blocker | None:
         """The first refused RRset's blocker if the readiness check found one for each, or None."""
-        refused_units = self._streaks.keys()
+        refused_units = self._streaks_by_unit.keys()
         is_explained = refused_units and refused_units <= self._blockers.keys()
         return self._blockers[min(refused_units)] if is_explained else None
 
@@ -376,9 +376,9 @@ class RefusalQuarantine:
 
         Its error text starts with the refused DNS name and the number of other refused names.
         """
-        if not (streaks := self._streaks):
+        if not (streaks := self._streaks_by_unit):
             return None
         unit = min(streaks, key=lambda unit: (streaks[unit].since_wall, unit))
-        other_count = len(self.names) - 1
+        other_count = len(self.refused_names) - 1
         suffix = f" and {plural(other_count, 'other name')}" if other_count else ""
         return replace(streaks[unit], error=f"{unit.name}{suffix}: {streaks[unit].error}")

@@ -57,8 +57,8 @@ class ZoneRegistry:
         self.to_request: set[str] = set()
         # The names that have an address which is down and not in DNS.
         self.names_with_withdrawn: set[str] = set()
-        self.pacing = RateLimitPacer()
-        self.lookups = ZoneLookups(self.pacing)
+        self.pacer = RateLimitPacer()
+        self.lookups = ZoneLookups(self.pacer)
 
     def configure(self, settings: Settings) -> list[str]:
         """Use new settings, and return the zones whose provider location changed.
@@ -66,7 +66,7 @@ class ZoneRegistry:
         The outcome of writes in flight at the old location is ignored.
         """
         old_settings, self.settings = self.settings, settings
-        self.pacing.configure(settings)
+        self.pacer.configure(settings)
         self._recheck_new_rtypes(old_settings)
         if old_settings.providers == settings.providers:
             return []
@@ -116,10 +116,10 @@ class ZoneRegistry:
         settings = self.settings
         if not settings.are_zones_partitioned:
             return True
-        owner = settings.provider_of(zone)
+        zone_provider = settings.provider_of(zone)
         if name not in settings.by_name:
-            return owner is not NO_PROVIDER
-        return owner is settings.provider_of(name)
+            return zone_provider is not NO_PROVIDER
+        return zone_provider is settings.provider_of(name)
 
     def repeat_lookups(self, names: Iterable[str]) -> None:
         """Look up the zones of these names again; each keeps its zone until another is found."""
@@ -151,10 +151,10 @@ class ZoneRegistry:
         self.changed.add(zone)
 
     def _drop_empty_zones(self) -> None:
-        for zone in [z for z, owners in self.names_by_zone.items() if not owners]:
+        for zone in [z for z, names in self.names_by_zone.items() if not names]:
             if not self.by_name[zone].plans_in_flight:
                 del self.names_by_zone[zone], self.by_name[zone]
-                self.pacing.forget(zone)
+                self.pacer.forget_zone(zone)
                 self.changed.add(zone)
 
     def check_zone_provider(self, name: str, result: str | Failure | None) -> str | Failure | None:
@@ -164,24 +164,24 @@ class ZoneRegistry:
         """
         if not isinstance(result, str):
             return result
-        provider, owner = self.settings.provider_of(name), self.settings.provider_of(result)
-        if provider is owner:
+        provider, zone_provider = self.settings.provider_of(name), self.settings.provider_of(result)
+        if provider is zone_provider:
             return result
-        owner_label = f"provider {owner.name}" if owner.name else "no provider"
+        owner_label = f"provider {zone_provider.name}" if zone_provider.name else "no provider"
         name, result = plain_name(name), plain_name(result)
-        step = (
+        advice = (
             f"if provider {provider.name} should manage {result}, add that zone to the provider's "
             "`zones` setting"
         )
-        if owner.name:
-            step = (
+        if zone_provider.name:
+            advice = (
                 f"remove {name} from the `zones` setting of provider {provider.name}, or move "
                 f"{result} to that setting"
             )
         return Failure(
             "refused",
             f"provider {provider.name} hosts this name in zone {result}, but the configuration "
-            f"assigns that zone to {owner_label}: {step}",
+            f"assigns that zone to {owner_label}: {advice}",
         )
 
     def record_lookup_result(self, name: str, result: str | Failure | None, now: Now) -> bool:
@@ -201,9 +201,9 @@ class ZoneRegistry:
         elif result is None:
             self.lookups.record_missing_zone(name, now)
         else:
-            is_new = self.lookups.record_failure(name, result, now)
+            is_new_failure = self.lookups.record_failure(name, result, now)
             self.record_outage_failure(name, lookup.streak, result)
-            return is_new
+            return is_new_failure
         return False
 
     def record_provider_success(self, zone: str) -> None:
@@ -224,8 +224,8 @@ class ZoneRegistry:
         self, name: str, streak: FailureStreak | None, failure: Failure
     ) -> None:
         """Remember a zone or name that has begun to fail, possibly because its provider is down."""
-        is_first = streak is not None and streak.failures == 1
-        if is_first and failure.kind == "temporary" and failure.retry_after_s is None:
+        is_first_failure = streak is not None and streak.failures == 1
+        if is_first_failure and failure.kind == "temporary" and failure.retry_after_s is None:
             provider = self.settings.provider_of(name).name
             self._failed_since_success.setdefault(provider, set()).add(name)
 
@@ -236,9 +236,9 @@ class ZoneRegistry:
     def names_in(self, zone: str) -> frozenset[str]:
         return frozenset(self.names_by_zone.get(zone, ()))
 
-    def has_any(self, zone: str, names: WorkQueue) -> bool:
-        """Return whether any of ``names`` is in ``zone``."""
-        return names.has_any(self.names_by_zone.get(zone, frozenset()))
+    def has_queued_name(self, zone: str, queue: WorkQueue) -> bool:
+        """Return whether any of ``queue`` is in ``zone``."""
+        return queue.has_any(self.names_by_zone.get(zone, frozenset()))
 
     def has_addresses(self, name: str) -> bool:
         """Return whether ``name`` is known to have address records that could be withdrawn."""
@@ -247,7 +247,7 @@ class ZoneRegistry:
 
     def prioritize_read(self, zone: str) -> None:
         """Exempt the zone's next read from rate limit pacing, since a change is waiting for it."""
-        self.pacing.exempt_read(zone)
+        self.pacer.exempt_read(zone)
         self.to_request.add(zone)
 
     def _read_after_mono(self, zone: str) -> float:
@@ -337,7 +337,7 @@ class ZoneRegistry:
             return UnservedReason("lookup", lookup.streak.error.rstrip("."))
         return UnservedReason("no-zone") if lookup and lookup.lacks_zone else None
 
-    def _keys_of(self, name: str) -> list[RRsetKey]:
+    def _managed_rrset_keys(self, name: str) -> list[RRsetKey]:
         """Return the keys of the RRsets that dnslb manages at ``name``.
 
         If the name has no valid load balancer, return the keys of all record types that dnslb can
@@ -364,12 +364,12 @@ class ZoneRegistry:
             return None
         if name in zone.shadowed:
             return ()
-        keys = self._keys_of(name)
+        keys = self._managed_rrset_keys(name)
         return tuple(v for key in keys if key in zone.rrsets for v in zone.rrsets[key].values)
 
     def ttl(self, name: str) -> int | None:
         """Return the TTL of the address records at ``name`` as last read or written, or None."""
         zone = self.zone_of(name)
-        keys = self._keys_of(name)
+        keys = self._managed_rrset_keys(name)
         ttls = [zone.rrsets[key].ttl for key in keys if key in zone.rrsets] if zone else []
         return max(ttls, default=None)

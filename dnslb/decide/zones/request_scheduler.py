@@ -47,10 +47,10 @@ class RequestScheduler:
 
     def begin_pass(self, mono: float) -> None:
         """Start a controller pass by queueing the zones whose timers are due."""
-        self._zones.changed.update(self._due.pop_due(mono), self._zones.pacing.issue_grants(mono))
+        self._zones.changed.update(self._due.pop_due(mono), self._zones.pacer.issue_grants(mono))
         self._zones.to_request |= self._zones.changed
         for provider, due_times in self._waiting_zones.items():
-            until_mono = mono if self._zones.lookups.in_flight[provider] else NEVER
+            until_mono = mono if self._zones.lookups.in_flight_counts[provider] else NEVER
             self._zones.to_request.update(due_times.pop_due(until_mono))
 
     def end_pass(self, mono: float) -> None:
@@ -58,16 +58,16 @@ class RequestScheduler:
         upload_s = self._zones.settings.upload_interval_s
         for name in self._zones.changed:
             zone, since_mono = self._zones.by_name.get(name), self._watched_mono.pop(name, mono)
-            if zone is not None and self._must_watch(zone):
+            if zone is not None and self._needs_polling(zone):
                 self._watched_mono[name] = since_mono
             due_mono = zone.next_due(self._read_interval_s(zone), upload_s, mono) if zone else NEVER
             self._due.put(name, due_mono)
         self._zones.changed.clear()
 
-    def next_due(self, mono: float) -> float:
-        due_times = [self._due.earliest_due, self._zones.pacing.due_mono]
+    def next_due(self, now_mono: float) -> float:
+        due_times = [self._due.earliest_due, self._zones.pacer.due_mono]
         due_times += [zone_times.earliest_due for zone_times in self._waiting_zones.values()]
-        if self._zones.lookups.due_mono > mono:
+        if self._zones.lookups.due_mono > now_mono:
             due_times.append(self._zones.lookups.due_mono)
         return min(due_times)
 
@@ -112,9 +112,9 @@ class RequestScheduler:
         self._pause_scopes = frozenset(pauses)
         return False
 
-    def _start_claim(self, zone: ZoneState, token: FencingToken, mono: float) -> list[Action]:
+    def _start_claim(self, zone: ZoneState, token: FencingToken, now_mono: float) -> list[Action]:
         """Return the request to claim the zone's ownership marker, if that is due."""
-        if not zone.needs_marker_claim(token, mono):
+        if not zone.needs_marker_claim(token, now_mono):
             return []
         zone.pending_claim = token
         self._zones.changed.add(zone.name)
@@ -124,17 +124,17 @@ class RequestScheduler:
         names = sorted(self._zones.names_in(zone.name), key=lambda n: (n in configured_names, n))
         return [ClaimMarker(zone.name, token, tuple(names))]
 
-    def _start_read(self, zone: ZoneState, mono: float) -> list[Action]:
+    def _start_read(self, zone: ZoneState, now_mono: float) -> list[Action]:
         """Return the request to read the zone, if that is due and the rate limit allows it."""
-        name, members = zone.name, self._zones.names_by_zone[zone.name]
-        if not zone.needs_reading(members, self._read_interval_s(zone), mono):
+        name, names = zone.name, self._zones.names_by_zone[zone.name]
+        if not zone.needs_reading(names, self._read_interval_s(zone), now_mono):
             return []
-        if not self._zones.pacing.may_read(name, self._routine_read_kind(zone, members), mono):
+        if not self._zones.pacer.may_read(name, self._routine_read_kind(zone, names), now_mono):
             return []
-        is_scan = not (zone.may_have_changed or zone.is_unread(members))
+        is_scan = not (zone.may_have_changed or zone.is_unread(names))
         zone.begin_reading()
         self._zones.changed.add(name)
-        return [ReadZone(name, frozenset(members), is_scan, self._to_probe(name, members))]
+        return [ReadZone(name, frozenset(names), is_scan, self._to_probe(name, names))]
 
     def _to_probe(self, zone: str, names: Iterable[str]) -> frozenset[RRsetKey]:
         """Return the RRsets whose write permission the provider should test when it reads the zone.
@@ -149,18 +149,16 @@ class RequestScheduler:
             key for lb in lbs if probes_all or lb.policy.is_cname for key in failover_rrsets(lb)
         )
 
-    def _routine_read_kind(self, zone: ZoneState, members: AbstractSet[str]) -> RoutineWork | None:
+    def _routine_read_kind(self, zone: ZoneState, names: AbstractSet[str]) -> RoutineWork | None:
         """Return the kind of non-urgent work that the zone's next read counts as, for rate
         limiting.
 
         Returns None if the read is urgent, because a DNS write may be waiting for it.
         """
-        if not zone.is_unread(members):
+        if not zone.is_unread(names):
             return RoutineWork.RECHECK if zone.may_have_changed else RoutineWork.SCAN
-        is_retry = zone.read_errors is not None and self._zones.pacing.has_unfinished_read(
-            zone.name
-        )
-        return RoutineWork.RECHECK if is_retry and members <= zone.names_read else None
+        is_retry = zone.read_errors is not None and self._zones.pacer.has_unfinished_read(zone.name)
+        return RoutineWork.RECHECK if is_retry and names <= zone.names_read else None
 
     def _read_interval_s(self, zone: ZoneState) -> float:
         """Return the interval between two reads of a zone.
@@ -179,9 +177,9 @@ class RequestScheduler:
         initial_s = self._zones.settings.provider_of(zone.name).capabilities.refused_s_max
         return exponential_wait_s(zone.blocked_read_count, initial_s or interval_s, interval_s)
 
-    def _must_watch(self, zone: ZoneState) -> bool:
+    def _needs_polling(self, zone: ZoneState) -> bool:
         """Return whether only a read would show that a failed address is back in the zone."""
         is_verified = self._zones.settings.provider_of(zone.name).unverified is None
-        is_queried = is_verified and zone.is_answered and not zone.silent
+        is_queried = is_verified and zone.is_answered and not zone.is_silent
         unverified_names = zone.proxied if is_queried else zone.names_read
         return not self._zones.names_with_withdrawn.isdisjoint(unverified_names)

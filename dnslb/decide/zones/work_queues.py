@@ -56,17 +56,17 @@ class WorkQueue:
     """A queue of names to process, with urgent names first and then the newest first.
 
     A new failure therefore never waits behind thousands of older entries. Names that are added
-    together are grouped by zone, using ``zone_of``. ``is_urgent`` is called when a name is added,
-    and an urgent name stays urgent until it is taken.
+    together are grouped by zone, using ``zone_by_name``. ``is_urgent`` is called when a name is
+    added, and an urgent name stays urgent until it is taken.
     """
 
     def __init__(
         self,
         is_urgent: Callable[[str], bool] = lambda name: True,
-        zone_of: Mapping[str, str] | None = None,
+        zone_by_name: Mapping[str, str] | None = None,
     ) -> None:
         self._is_urgent = is_urgent
-        self._zone_of = {} if zone_of is None else zone_of
+        self._zone_by_name = {} if zone_by_name is None else zone_by_name
         self._urgent: dict[str, None] = {}
         self._normal: dict[str, None] = {}
 
@@ -84,7 +84,7 @@ class WorkQueue:
         return not (self._urgent.keys().isdisjoint(names) and self._normal.keys().isdisjoint(names))
 
     def add(self, names: Iterable[str]) -> None:
-        for name in sorted(names, key=lambda n: (self._zone_of.get(n, n), n), reverse=True):
+        for name in sorted(names, key=lambda n: (self._zone_by_name.get(n, n), n), reverse=True):
             is_urgent = name in self._urgent or self._is_urgent(name)
             self.discard(name)
             (self._urgent if is_urgent else self._normal)[name] = None

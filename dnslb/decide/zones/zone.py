@@ -135,10 +135,10 @@ class ZoneState:
     `VerificationReport`.
     """
     unqueried: tuple[str, ...] = ()
-    not_serving: tuple[str, ...] = ()
+    non_serving_servers: tuple[str, ...] = ()
     unverified: str | None = None
     served_addresses: tuple[tuple[RRsetKey, tuple[str, ...]], ...] = ()
-    silent: bool = False
+    is_silent: bool = False
     confirmed_wall: float = 0.0
     """When the name servers last confirmed a record that predates this instance's lease."""
     vanished_until: Mapping[tuple[str, str], float] = field(default_factory=dict)
@@ -174,7 +174,7 @@ class ZoneState:
     """The number of consecutive reads in which the readiness check found a problem."""
 
     @property
-    def behind_proxy(self) -> frozenset[str]:
+    def actively_proxied_names(self) -> frozenset[str]:
         """The names whose records clients neither receive nor cache, because a proxy is active."""
         return frozenset() if self.is_proxy_paused else self.proxied
 
@@ -198,8 +198,8 @@ class ZoneState:
         This instance no longer reads or writes the zone, so no later success would ever clear them.
         """
         self.marker_errors = self.read_errors = self.write_errors = None
-        self.lagging, self.unqueried, self.served_addresses, self.silent = (), (), (), False
-        self.not_serving = ()
+        self.lagging, self.unqueried, self.served_addresses, self.is_silent = (), (), (), False
+        self.non_serving_servers = ()
         self.overdue_servers = frozenset()
         self.quarantine.clear()
         self._note_blockers({})
@@ -225,7 +225,7 @@ class ZoneState:
         """Drop all state for a name that has moved to another zone."""
         self.names_read -= {name}
         self.rrsets = {key: rrset for key, rrset in self.rrsets.items() if key.name != name}
-        self.unanswered = {key: sent for key, sent in self.unanswered.items() if key.name != name}
+        self.unanswered = {key: queue for key, queue in self.unanswered.items() if key.name != name}
         self.cnames.pop(name, None)
         self.wildcards.pop(name, None)
         self.shadowed -= {name}
@@ -273,7 +273,7 @@ class ZoneState:
         """Return whether ``reading`` matches the cached records, and the cache was not marked as
         outdated. It may cover further names, if they have no records.
         """
-        known = (self.rrsets, self.cnames, self.shadowed)
+        cache = (self.rrsets, self.cnames, self.shadowed)
         if self.wildcards != reading.wildcards or self.proxied != reading.proxied:
             return False
         flags = (self.needs_test_write, self.is_proxy_paused)
@@ -281,7 +281,7 @@ class ZoneState:
             return False
         read_contents = (reading.rrsets, reading.cnames, reading.hidden)
         is_in_doubt = self.is_stale or self.is_missing or self.serial_fell or reading.serial_fell
-        return not (is_in_doubt or self.moved_from or self.unanswered) and known == read_contents
+        return not (is_in_doubt or self.moved_from or self.unanswered) and cache == read_contents
 
     def record_reading(self, reading: ZoneReading, now: Now) -> bool:
         """Store the result of a read; return False if it was ignored as from an earlier lease."""
@@ -290,7 +290,7 @@ class ZoneState:
             return False
         self.revision += 1
         if self.rrsets != reading.rrsets:
-            self._note_vanished(reading, now.wall)
+            self._record_removed_addresses(reading, now.wall)
         self.rrsets = dict(reading.rrsets)
         self.cnames = dict(reading.cnames)
         self.wildcards = dict(reading.wildcards)
@@ -309,12 +309,12 @@ class ZoneState:
         self.read_errors = None
         return True
 
-    def _note_vanished(self, reading: ZoneReading, wall: float) -> None:
+    def _record_removed_addresses(self, reading: ZoneReading, wall: float) -> None:
         expiries = {pair: expiry for pair, expiry in self.vanished_until.items() if expiry > wall}
         for key, old_rrset in self.rrsets.items():
             if key.name in reading.names and (new_rrset := reading.rrsets.get(key)) != old_rrset:
-                gone = set(old_rrset.values).difference(new_rrset.values if new_rrset else ())
-                expiries |= {(key.name, address): wall + old_rrset.ttl for address in gone}
+                stale_ips = set(old_rrset.values).difference(new_rrset.values if new_rrset else ())
+                expiries |= {(key.name, address): wall + old_rrset.ttl for address in stale_ips}
         self.vanished_until = expiries
 
     def _note_blockers(self, blockers: Mapping[RRsetKey, Blocker]) -> None:
@@ -336,11 +336,11 @@ class ZoneState:
                 self.cnames.pop(change.key.name, None)
                 if change.after is not None:
                     self.cnames[change.key.name] = change.after.values[0].removesuffix(".")
-        was_proxied = self.proxied.intersection(change.key.name for change in plan.changes)
-        if was_proxied != receipt.proxied:
-            self.proxied = (self.proxied - was_proxied) | receipt.proxied
+        old_proxied_names = self.proxied.intersection(change.key.name for change in plan.changes)
+        if old_proxied_names != receipt.proxied:
+            self.proxied = (self.proxied - old_proxied_names) | receipt.proxied
         if self.wildcards:
-            self._end_wildcards([plain_name(c.key.name) for c in plan.changes if c.after])
+            self._drop_stale_wildcards([plain_name(c.key.name) for c in plan.changes if c.after])
         if receipt.basis is not None:
             self.basis = receipt.basis
         self.serial_fell = False
@@ -353,18 +353,18 @@ class ZoneState:
         if not self.plans_in_flight:
             self.write_errors = None
 
-    def _end_wildcards(self, written_names: list[str]) -> None:
+    def _drop_stale_wildcards(self, written_names: list[str]) -> None:
         """Forget the wildcards that no longer match, now that ``written_names`` exist."""
         for name, wildcard in list(self.wildcards.items()):
-            branch = wildcard.branch(plain_name(name))
+            branch = wildcard.top_ancestor(plain_name(name))
             if any(is_within(written_name, branch) for written_name in written_names):
                 del self.wildcards[name]
 
     def record_unconfirmed(self, plan: Plan, approvals: Approvals) -> None:
         """Remember a write with an unknown outcome; the next read shows whether it was applied."""
         approvals_by_key: dict[RRsetKey, dict[str, frozenset[str]]] = {}
-        for id_, (key, addresses) in approvals.items():
-            approvals_by_key.setdefault(key, {})[id_] = addresses
+        for change_id, (key, addresses) in approvals.items():
+            approvals_by_key.setdefault(key, {})[change_id] = addresses
         for change in plan.changes:
             earlier_writes = self.unanswered.get(change.key, [])[-_UNCONFIRMED_WRITES_MAX:]
             new_write = UnconfirmedWrite(change, plan.id, approvals_by_key.get(change.key, {}))
@@ -397,7 +397,7 @@ class ZoneState:
             self.fence = None
         if self.quarantine.record_failure(plan.changes, failure, now):
             self.write_errors = add_failure(self.write_errors, failure, now)
-        elif self.quarantine.is_explained:
+        elif self.quarantine.are_failures_explained:
             self.write_errors = None
         if failure.kind in ("temporary", "unknown") and not failure.is_isolated:
             self.not_before_mono = max(self.not_before_mono, now.mono + backoff_s(1, failure))
@@ -415,7 +415,7 @@ class ZoneState:
         It dates from the oldest streak, so that a further failure never lowers an alert's severity.
         """
         streaks = (self.marker_errors, self.read_errors, self.write_errors)
-        failures = [one for one in (*streaks, self.quarantine.oldest_failure) if one is not None]
+        failures = [s for s in (*streaks, self.quarantine.oldest_failure) if s is not None]
         if not failures:
             return None
         return replace(failures[0], since_wall=min(streak.since_wall for streak in failures))
@@ -424,16 +424,16 @@ class ZoneState:
     def refused_names(self) -> tuple[str, ...]:
         """The names that the provider refuses; empty while the whole zone is failing."""
         is_failing = self.marker_errors or self.read_errors or self.write_errors
-        return () if is_failing else self.quarantine.names
+        return () if is_failing else self.quarantine.refused_names
 
-    def needs_reading(self, names: AbstractSet[str], download_s: float, mono: float) -> bool:
+    def needs_reading(self, names: AbstractSet[str], interval_s: float, mono: float) -> bool:
         """Return whether a read of the zone is due now."""
         if self.is_reading or self.plans_in_flight or mono < self.read_after_mono:
             return False
         if self.may_have_changed:
             return True
         return mono >= self.not_before_mono and (
-            self.is_unread(names) or self.read_mono is None or mono >= self.read_mono + download_s
+            self.is_unread(names) or self.read_mono is None or mono >= self.read_mono + interval_s
         )
 
     def keys_in_flight(self) -> set[RRsetKey]:
@@ -467,24 +467,24 @@ class ZoneState:
     @property
     def has_write_due(self) -> bool:
         """Whether a failed write must be retried, or the provider has requested a write."""
-        has_failed = self.write_errors is not None or bool(self.quarantine.names)
+        has_failed = self.write_errors is not None or bool(self.quarantine.refused_names)
         return has_failed or self.serial_fell or self.needs_test_write
 
     def is_unread(self, names: AbstractSet[str]) -> bool:
         """Return whether the zone is stale, or any of ``names`` has not been read."""
         return not (self.is_current and names <= self.names_read)
 
-    def note_write(self, shortest_s: float, mono: float) -> None:
+    def note_write(self, min_pause_s: float, now_mono: float) -> None:
         """Record the start of a write, and set the pause before the next one.
 
         The first changes are sent at once. While changes continue, each pause doubles so that they
         are batched.
         """
-        is_continued = mono < self.written_mono + self.pause_s + WRITE_PAUSE_S_MAX
-        self.pause_s = min(2 * self.pause_s, WRITE_PAUSE_S_MAX) if is_continued else shortest_s
-        self.written_mono = mono
+        is_continued = now_mono < self.written_mono + self.pause_s + WRITE_PAUSE_S_MAX
+        self.pause_s = min(2 * self.pause_s, WRITE_PAUSE_S_MAX) if is_continued else min_pause_s
+        self.written_mono = now_mono
 
-    def may_write_at(self, upload_s: float | None) -> float:
+    def next_write_mono(self, upload_s: float | None) -> float:
         """Return the earliest time for the next write to this zone.
 
         ``upload_s`` is the configured minimum interval between writes. If it is None, ``pause_s``
@@ -492,12 +492,12 @@ class ZoneState:
         """
         return self.written_mono + (self.pause_s if upload_s is None else upload_s)
 
-    def next_due(self, download_s: float, upload_s: float | None, mono: float) -> float:
+    def next_due(self, read_interval_s: float, upload_s: float | None, mono: float) -> float:
         """Return the next time at which a back-off or pause ends or a read is due."""
-        due_times = [self.not_before_mono, self.read_after_mono, self.may_write_at(upload_s)]
+        due_times = [self.not_before_mono, self.read_after_mono, self.next_write_mono(upload_s)]
         due_times.append(self.quarantine.next_due(mono))
         if self.read_mono is not None and not self.is_reading:
-            due_times.append(self.read_mono + download_s)
+            due_times.append(self.read_mono + read_interval_s)
         return min((due_mono for due_mono in due_times if due_mono > mono), default=float("inf"))
 
     def all_blockers(self, settings: Settings) -> Mapping[RRsetKey, Blocker]:

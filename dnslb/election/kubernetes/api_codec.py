@@ -70,7 +70,7 @@ def version_of(k8s_object: KubernetesObject | None) -> tuple[str, str] | None:
     return None if k8s_object is None else (k8s_object.uid, k8s_object.resource_version)
 
 
-Changes = AsyncIterator[KubernetesObject | None]
+ObjectVersions = AsyncIterator[KubernetesObject | None]
 """The versions of a watched object: the current one first, then newer ones.
 
 None means that the object does not exist. Intermediate versions may be skipped, and a version may
@@ -101,7 +101,7 @@ class KubernetesObjects(Protocol):
         Raises `KubernetesConflict` if the object has since been changed, deleted or recreated.
         """
 
-    def watch(self, kind: ObjectKind, name: str) -> AbstractAsyncContextManager[Changes]:
+    def watch(self, kind: ObjectKind, name: str) -> AbstractAsyncContextManager[ObjectVersions]:
         """Watch an object, as a context manager that yields an async iterator of its versions.
 
         After a lost connection or an expired resource version, the object is read again with
@@ -121,7 +121,7 @@ class _Resource(NamedTuple):
 
     api_version: str
     path: str
-    plural: str
+    plural_name: str
     payload_key: str
     component: str
     """The value of the object's ``app.kubernetes.io/component`` label."""
@@ -152,16 +152,16 @@ class ApiRequest:
     def target(self) -> str:
         """The URL path and query of the request. A watch appends its own parameters."""
         resource = _RESOURCES[self.kind]
-        collection = (
-            f"{resource.path}/namespaces/{quote(self.namespace, safe='')}/{resource.plural}"
+        collection_path = (
+            f"{resource.path}/namespaces/{quote(self.namespace, safe='')}/{resource.plural_name}"
         )
         if self.verb == "create":
-            return collection
+            return collection_path
         if self.verb in ("list", "watch"):
             # An RBAC rule with resourceNames allows list and watch only with exactly this field
             # selector.
-            return f"{collection}?{urlencode({'fieldSelector': f'metadata.name={self.name}'})}"
-        return f"{collection}/{quote(self.name, safe='')}"
+            return f"{collection_path}?{urlencode({'fieldSelector': f'metadata.name={self.name}'})}"
+        return f"{collection_path}/{quote(self.name, safe='')}"
 
     def raise_failure(self, answer: ApiResponse) -> NoReturn:
         """Raise the `KubernetesError` subclass that matches an unsuccessful response."""
@@ -193,7 +193,7 @@ def _type_fields(kind: ObjectKind) -> dict[str, JsonValue]:
     return {"apiVersion": _RESOURCES[kind].api_version, "kind": kind.value}
 
 
-def _labels(kind: ObjectKind) -> dict[str, JsonValue]:
+def _common_labels(kind: ObjectKind) -> dict[str, JsonValue]:
     """Return the recommended Kubernetes labels for an object that dnslb manages.
 
     ``app.kubernetes.io/instance`` is left out on purpose: Argo CD can track an application's
@@ -206,32 +206,32 @@ def _labels(kind: ObjectKind) -> dict[str, JsonValue]:
     }
 
 
-def encode_create(call: ApiRequest, payload: Payload) -> bytes:
+def encode_create(req: ApiRequest, payload: Payload) -> bytes:
     """Return the request body that creates an object with ``payload``."""
-    metadata = {"name": call.name, "namespace": call.namespace, "labels": _labels(call.kind)}
-    return _encode_object(call.kind, {}, metadata, payload)
+    metadata = {"name": req.name, "namespace": req.namespace, "labels": _common_labels(req.kind)}
+    return _encode_object(req.kind, {}, metadata, payload)
 
 
-def encode_update(call: ApiRequest, existing: KubernetesObject, payload: Payload) -> bytes:
-    """Return the request body that updates ``existing`` with a new payload.
+def encode_update(request: ApiRequest, current_object: KubernetesObject, payload: Payload) -> bytes:
+    """Return the request body that updates ``current_object`` with a new payload.
 
     The body includes the uid, so the server refuses to overwrite a recreated object or to recreate
     a deleted one.
     """
-    old_metadata = existing.document.get("metadata")
+    old_metadata = current_object.document.get("metadata")
     metadata = dict(old_metadata) if isinstance(old_metadata, dict) else {}
     # The server maintains managedFields itself, and keeps them if the request omits them.
     metadata.pop("managedFields", None)
     labels = metadata.get("labels")
     metadata |= {
         # Existing label values take precedence, so that deployment tools see no drift.
-        "labels": _labels(call.kind) | (labels if isinstance(labels, dict) else {}),
-        "name": call.name,
-        "namespace": call.namespace,
-        "uid": existing.uid,
-        "resourceVersion": existing.resource_version,
+        "labels": _common_labels(request.kind) | (labels if isinstance(labels, dict) else {}),
+        "name": request.name,
+        "namespace": request.namespace,
+        "uid": current_object.uid,
+        "resourceVersion": current_object.resource_version,
     }
-    return _encode_object(call.kind, existing.document, metadata, payload)
+    return _encode_object(request.kind, current_object.document, metadata, payload)
 
 
 def _encode_object(kind: ObjectKind, fields: Payload, metadata: object, payload: Payload) -> bytes:
@@ -240,46 +240,46 @@ def _encode_object(kind: ObjectKind, fields: Payload, metadata: object, payload:
     return _encoder.encode({**fields, **_type_fields(kind), **content})
 
 
-def decode_response(call: ApiRequest, response: ApiResponse) -> KubernetesObject | None:
+def decode_response(request: ApiRequest, response: ApiResponse) -> KubernetesObject | None:
     """Decode the response to a get, create or update. Return None if a get found no object.
 
     Raises the errors that `KubernetesObjects` documents.
     """
     if response.status in (200, 201):
         try:
-            return decode_object(call, parse_json_object(response.body))
+            return decode_object(request, parse_json_object(response.body))
         except KubernetesInvalidResponse as error:
-            if call.writes:
+            if request.writes:
                 raise KubernetesOutcomeUnknown(
                     f"{error} The write may have been applied."
                 ) from error
             raise
-    if response.status != 404 or call.verb != "get" or not _is_not_found(call, response.body):
-        call.raise_failure(response)
+    if response.status != 404 or request.verb != "get" or not _is_not_found(request, response.body):
+        request.raise_failure(response)
     return None
 
 
 def decode_list_response(
-    call: ApiRequest, response: ApiResponse
+    request: ApiRequest, response: ApiResponse
 ) -> tuple[KubernetesObject | None, str]:
     """Decode a list response into its single object (or None) and the version to watch from."""
     if response.status != 200:
-        call.raise_failure(response)
+        request.raise_failure(response)
     document = parse_json_object(response.body)
     items, version = document.get("items"), text_field(document.get("metadata"), "resourceVersion")
-    if document.get("kind") != f"{call.kind.value}List" or version is None:
-        raise _invalid_response(call, "it is not a list")
+    if document.get("kind") != f"{request.kind.value}List" or version is None:
+        raise _invalid_response(request, "it is not a list")
     # Go encodes an empty (nil) slice as null, so null is valid but a missing key is not.
     if "items" not in document or not isinstance(items, list | None):
-        raise _invalid_response(call, "its items are missing or malformed")
+        raise _invalid_response(request, "its items are missing or malformed")
     # List items carry neither kind nor apiVersion, so add them before decoding.
-    type_fields = _type_fields(call.kind)
+    type_fields = _type_fields(request.kind)
     objects = [
-        decode_object(call, type_fields | item) if isinstance(item, dict) else None
+        decode_object(request, type_fields | item) if isinstance(item, dict) else None
         for item in items or ()
     ]
     if len(objects) > 1 or None in objects:
-        raise _invalid_response(call, "it lists objects that were not requested")
+        raise _invalid_response(request, "it lists objects that were not requested")
     return (objects[0] if objects else None), version
 
 
@@ -297,7 +297,7 @@ class WatchEvent(NamedTuple):
     """The resource version to resume from, or "" if it has expired and a new list is needed."""
 
 
-def decode_watch_event(call: ApiRequest, line: bytes) -> WatchEvent:
+def decode_watch_event(request: ApiRequest, line: bytes) -> WatchEvent:
     """Decode one line of a watch stream.
 
     An ERROR event raises like a failed response, unless it only reports an expired version.
@@ -305,52 +305,52 @@ def decode_watch_event(call: ApiRequest, line: bytes) -> WatchEvent:
     event = parse_json_object(line)
     event_type, document = event.get("type"), event.get("object")
     if not isinstance(document, dict):
-        raise _invalid_response(call, "a watch event has no object")
+        raise _invalid_response(request, "a watch event has no object")
     if event_type == "ERROR":
         code = document.get("code")
         if code == 410 or document.get("reason") in ("Expired", "Gone"):
             return WatchEvent(False, None, "")
         status = code if isinstance(code, int) else 500
-        call.raise_failure(ApiResponse(status, _encoder.encode(document)))
+        request.raise_failure(ApiResponse(status, _encoder.encode(document)))
     if event_type == "BOOKMARK":
         version = text_field(document.get("metadata"), "resourceVersion")
         if version is None:
-            raise _invalid_response(call, "a bookmark has no resourceVersion")
+            raise _invalid_response(request, "a bookmark has no resourceVersion")
         return WatchEvent(False, None, version)
-    k8s_object = decode_object(call, document)
+    k8s_object = decode_object(request, document)
     if event_type == "DELETED":
         return WatchEvent(True, None, k8s_object.resource_version)
     if event_type in ("ADDED", "MODIFIED"):
         return WatchEvent(True, k8s_object, k8s_object.resource_version)
-    raise _invalid_response(call, "a watch event has an unknown type")
+    raise _invalid_response(request, "a watch event has an unknown type")
 
 
-def decode_object(call: ApiRequest, document: Mapping[str, Any]) -> KubernetesObject:
+def decode_object(req: ApiRequest, document: Mapping[str, Any]) -> KubernetesObject:
     """Validate and convert a JSON object.
 
     Raises `KubernetesInvalidResponse` if it is not as requested.
     """
-    resource = _RESOURCES[call.kind]
-    if any(document.get(key) != value for key, value in _type_fields(call.kind).items()):
-        raise _invalid_response(call, f"it is not a {call.kind.value} of {resource.api_version}")
+    resource = _RESOURCES[req.kind]
+    if any(document.get(key) != value for key, value in _type_fields(req.kind).items()):
+        raise _invalid_response(req, f"it is not a {req.kind.value} of {resource.api_version}")
     metadata = document.get("metadata")
     uid, version = text_field(metadata, "uid"), text_field(metadata, "resourceVersion")
     if uid is None or version is None:
-        raise _invalid_response(call, "it has no uid or no resourceVersion")
+        raise _invalid_response(req, "it has no uid or no resourceVersion")
     namespace, name = text_field(metadata, "namespace"), text_field(metadata, "name")
-    if (namespace, name) != (call.namespace, call.name):
-        raise _invalid_response(call, "it is not the requested object")
+    if (namespace, name) != (req.namespace, req.name):
+        raise _invalid_response(req, "it is not the requested object")
     payload: dict[str, JsonValue] | None = document.get(resource.payload_key, {})
     if not isinstance(payload, dict | None):
-        raise _invalid_response(call, f"its {resource.payload_key} is not a mapping")
-    if call.kind is ObjectKind.CONFIG_MAP and not all(
+        raise _invalid_response(req, f"its {resource.payload_key} is not a mapping")
+    if req.kind is ObjectKind.CONFIG_MAP and not all(
         isinstance(value, str) for value in (payload or {}).values()
     ):
-        raise _invalid_response(call, "its data contains a value that is not a string")
-    return KubernetesObject(call.kind, call.name, uid, version, payload or {}, document)
+        raise _invalid_response(req, "its data contains a value that is not a string")
+    return KubernetesObject(req.kind, req.name, uid, version, payload or {}, document)
 
 
-def _is_denied_by_rbac(call: ApiRequest, body: bytes) -> bool:
+def _is_denied_by_rbac(request: ApiRequest, body: bytes) -> bool:
     """Return whether a 403 came from RBAC rather than admission control, judging by its Status.
 
     The authorizer names the resource and gives no causes. For a `create` it names no object, since
@@ -358,57 +358,57 @@ def _is_denied_by_rbac(call: ApiRequest, body: bytes) -> bool:
     gives causes, and a webhook gives no details.
     """
     try:
-        details = parse_json_object(body).get("details")
+        status_details = parse_json_object(body).get("details")
     except KubernetesInvalidResponse:
         return False
     return (
-        isinstance(details, dict)
-        and details.get("kind") == _RESOURCES[call.kind].plural
-        and not details.get("causes")
-        and (call.verb != "create" or not details.get("name"))
+        isinstance(status_details, dict)
+        and status_details.get("kind") == _RESOURCES[request.kind].plural_name
+        and not status_details.get("causes")
+        and (request.verb != "create" or not status_details.get("name"))
     )
 
 
-def _advice(call: ApiRequest, status: int) -> str:
-    resource = _RESOURCES[call.kind]
+def _advice(request: ApiRequest, status: int) -> str:
+    resource = _RESOURCES[request.kind]
     if status == 401:
         return (
             "The API server rejected dnslb's token or client certificate. Renew the "
             "credentials; dnslb reloads them without a restart."
         )
     if status == 403:
-        group = resource.api_version.rpartition("/")[0]
-        resource_name = f"{resource.plural}.{group}" if group else resource.plural
-        if call.verb != "create":
+        api_group = resource.api_version.rpartition("/")[0]
+        resource_name = f"{resource.plural_name}.{api_group}" if api_group else resource.plural_name
+        if request.verb != "create":
             # The Role grants this verb for one name only, so `can-i` must include the name.
-            resource_name += f"/{call.name}"
+            resource_name += f"/{request.name}"
         return (
-            f"dnslb's Role in namespace {call.namespace} must allow {call.verb} on "
-            f"{resource.plural} (API group {group!r}); check with `kubectl auth can-i "
-            f"{call.verb} {resource_name} -n {call.namespace} --as "
+            f"dnslb's Role in namespace {request.namespace} must allow {request.verb} on "
+            f"{resource.plural_name} (API group {api_group!r}); check with `kubectl auth can-i "
+            f"{request.verb} {resource_name} -n {request.namespace} --as "
             "system:serviceaccount:NAMESPACE:NAME`."
         )
-    if status == 404 and call.verb == "create":
-        return f"Namespace {call.namespace} does not exist; check --k8s-lock-namespace."
+    if status == 404 and request.verb == "create":
+        return f"Namespace {request.namespace} does not exist; check --k8s-lock-namespace."
     if status == 413:
         return "The object is too large."
     return ""
 
 
-def _is_not_found(call: ApiRequest, body: bytes) -> bool:
+def _is_not_found(request: ApiRequest, body: bytes) -> bool:
     """Return whether a 404 body names this object; proxies and unknown paths also return 404."""
     try:
         document = parse_json_object(body)
     except KubernetesInvalidResponse:
         return False
-    details = document.get("details")
+    status_details = document.get("details")
     return (
         document.get("kind") == "Status"
         and document.get("reason") == "NotFound"
-        and text_field(details, "name") == call.name
-        and text_field(details, "kind") == _RESOURCES[call.kind].plural
+        and text_field(status_details, "name") == request.name
+        and text_field(status_details, "kind") == _RESOURCES[request.kind].plural_name
     )
 
 
-def _invalid_response(call: ApiRequest, why: str) -> KubernetesInvalidResponse:
-    return KubernetesInvalidResponse(f"Invalid response from the API server to the {call}: {why}.")
+def _invalid_response(req: ApiRequest, msg: str) -> KubernetesInvalidResponse:
+    return KubernetesInvalidResponse(f"Invalid response from the API server to the {req}: {msg}.")

@@ -66,33 +66,33 @@ class KubernetesClient:
 
         Raises `ConfigError` if the configuration is unusable.
         """
-        return (await self._session.ensure_connected()).server
+        return (await self._session.ensure_connected()).server_url
 
     async def read(self, kind: ObjectKind, name: str) -> KubernetesObject | None:
-        call = ApiRequest("get", kind, self.namespace, name)
-        return decode_response(call, await self._session.request(call))
+        request = ApiRequest("get", kind, self.namespace, name)
+        return decode_response(request, await self._session.request(request))
 
     async def create(self, kind: ObjectKind, name: str, payload: Payload) -> KubernetesObject:
-        call = ApiRequest("create", kind, self.namespace, name)
-        return await self._write(call, encode_create(call, payload))
+        request = ApiRequest("create", kind, self.namespace, name)
+        return await self._write(request, encode_create(request, payload))
 
     async def replace(self, existing: KubernetesObject, payload: Payload) -> KubernetesObject:
-        call = ApiRequest("update", existing.kind, self.namespace, existing.name)
-        return await self._write(call, encode_update(call, existing, payload))
+        request = ApiRequest("update", existing.kind, self.namespace, existing.name)
+        return await self._write(request, encode_update(request, existing, payload))
 
-    async def _write(self, call: ApiRequest, body: bytes) -> KubernetesObject:
-        stored_object = decode_response(call, await self._session.request(call, body))
+    async def _write(self, req: ApiRequest, body: bytes) -> KubernetesObject:
+        stored_object = decode_response(req, await self._session.request(req, body))
         if stored_object is not None:
             return stored_object
-        raise KubernetesOutcomeUnknown(f"The response to the {call} does not contain the object.")
+        raise KubernetesOutcomeUnknown(f"The response to the {req} does not contain the object.")
 
     def watch(self, kind: ObjectKind, name: str) -> ObjectWatch:
         return ObjectWatch(self._session, ApiRequest("watch", kind, self.namespace, name))
 
     @property
-    def threads_busy(self) -> int:
+    def busy_thread_count(self) -> int:
         """The number of threads in calls and watches, including those of cancelled callers."""
-        return self._session.threads_busy
+        return self._session.busy_thread_count
 
     async def aclose(self) -> None:
         """Close the connection. Call this only after the last request has finished."""
@@ -107,12 +107,12 @@ class ObjectWatch:
     exponential backoff.
     """
 
-    def __init__(self, session: ApiSession, call: ApiRequest) -> None:
+    def __init__(self, session: ApiSession, request: ApiRequest) -> None:
         self._session = session
-        self._call = call
+        self._request = request
         self._version = ""
         self._stream: WatchStream | None = None
-        self._failures = 0
+        self._failure_count = 0
         self._retry_after_s = 0.0
 
     async def __aenter__(self) -> AsyncIterator[KubernetesObject | None]:
@@ -120,7 +120,7 @@ class ObjectWatch:
         return self
 
     async def __aexit__(self, *error: object) -> None:
-        self._stop()
+        self._close_stream()
         await trio.lowlevel.cancel_shielded_checkpoint()
 
     def __aiter__(self) -> AsyncIterator[KubernetesObject | None]:
@@ -128,13 +128,13 @@ class ObjectWatch:
 
     async def __anext__(self) -> KubernetesObject | None:
         while True:
-            if self._failures and self._stream is None:
-                delay_s = _RETRY_BACKOFF.delay_s(self._failures, random.random())
+            if self._failure_count and self._stream is None:
+                delay_s = _RETRY_BACKOFF.delay_s(self._failure_count, random.random())
                 await trio.sleep(max(delay_s, min(self._retry_after_s, _RETRY_BACKOFF.max_s)))
             if not self._version:
-                call = replace(self._call, verb="list")
-                found, self._version = decode_list_response(call, await self._session.request(call))
-                return found
+                req = replace(self._request, verb="list")
+                obj, self._version = decode_list_response(req, await self._session.request(req))
+                return obj
             self._retry_after_s = 0.0
             try:
                 event = await self._next_event()
@@ -146,25 +146,25 @@ class ObjectWatch:
                     self._retry_after_s = error.retry_after_s or 0.0
             if event is None:
                 continue
-            self._failures = 0 if event.version else self._failures + 1
+            self._failure_count = 0 if event.version else self._failure_count + 1
             self._version = event.version
             if not self._version:
-                self._stop()
+                self._close_stream()
             if event.has_state:
                 return event.k8s_object
 
     async def _next_event(self) -> WatchEvent | None:
         """Return the next watch event, or None if the stream ended and must be reopened."""
         if self._stream is None:
-            self._stream = await self._session.open_watch(self._call, self._version)
+            self._stream = await self._session.open_watch(self._request, self._version)
         line = await self._stream.next_line()
         if line is None:
-            self._failures = 0 if self._stream.is_long_lived else self._failures + 1
-            self._stop()
+            self._failure_count = 0 if self._stream.is_long_lived else self._failure_count + 1
+            self._close_stream()
             return None
-        return decode_watch_event(self._call, line)
+        return decode_watch_event(self._request, line)
 
-    def _stop(self) -> None:
+    def _close_stream(self) -> None:
         stream, self._stream = self._stream, None
         if stream is not None:
             stream.close()

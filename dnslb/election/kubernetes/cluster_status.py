@@ -29,7 +29,7 @@ class KubernetesCluster:
     version: str
     election: LeaseElection
     clock: Clock
-    lease: Callable[[], Lease | None]
+    get_lease: Callable[[], Lease | None]
     """Returns this instance's current lease, if any."""
     is_participant: bool
     """False in a dry run."""
@@ -38,40 +38,40 @@ class KubernetesCluster:
         """Reject every Raft command, explaining that it needs Raft election."""
         await trio.lowlevel.checkpoint()
         identity = self.identity
-        sentence = (
+        message = (
             f"the Raft command {command.name} needs --election raft; this instance runs with "
             f"--election k8s, where the Lease {identity.subject} determines the leader and there "
             "are no members to manage"
         )
         if command.name in _HANDOVER_COMMANDS:
-            sentence += (
+            message += (
                 "; to move the leadership, stop the leader: kubectl delete pod "
                 f"{self.leader_name() or 'POD'} -n {identity.namespace}"
             )
-        raise CommandRefused(sentence)
+        raise CommandRefused(message)
 
     def leader_name(self) -> str:
         """Return the instance id of the Lease holder, or "" if no holder is known."""
-        if self.lease() is not None:
+        if self.get_lease() is not None:
             return self.identity.instance_id
         leader = self.election.leader(self.clock.now().boot)
-        return "" if leader == self.identity.identity else instance_id_of(leader)
+        return "" if leader == self.identity.holder else instance_id_of(leader)
 
     def view(self) -> ClusterView:
         identity, election, leader = self.identity, self.election, self.leader_name()
-        role = self._role(leader)
+        role = self._own_role(leader)
         own_view = MemberView(identity.instance_id, "", "voter", role, True, self.version)
         members = [own_view]
         if leader and role != "leader":
-            heard_s = self.clock.now().boot - election.changed_at
-            holder = MemberView(leader, "", "voter", "leader", False, "", last_contact_s=heard_s)
+            age_s = self.clock.now().boot - election.changed_boot
+            holder = MemberView(leader, "", "voter", "leader", False, "", last_contact_s=age_s)
             # Show the holder as reachable: once its Lease expires, it is no longer listed at all.
             members.append(replace(holder, reached=True))
         term = None if election.record is None else election.record.transitions
         return ClusterView(role, term, (leader, "") if leader else None, tuple(members))
 
-    def _role(self, leader: str) -> Role:
-        if self.lease() is not None:
+    def _own_role(self, leader: str) -> Role:
+        if self.get_lease() is not None:
             return "leader"
         if not self.is_participant or not self.election.is_candidate:
             return "standby"

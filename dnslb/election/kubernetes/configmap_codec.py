@@ -28,7 +28,7 @@ from dnslb.election.state_codec import (
 from dnslb.errors import StoreError
 from dnslb.model.state.stored_state import Flaps
 
-STATE, ADDITIONS_KEY, CLAIM_KEY = "state.json", "additions.json", "claim"
+JSON_KEY, ADDITIONS_KEY, CLAIM_KEY = "state.json", "additions.json", "claim"
 XZ_KEY = "state.json.xz"
 STATE_BYTES_MAX = 1024 * 1024
 """The API server's limit on the total size of a ConfigMap's values."""
@@ -73,26 +73,26 @@ class ClaimedState(NamedTuple):
     claimed it.
     """
 
-    def predates(self, other: ClaimedState) -> bool:
-        """Return whether this state is an older version of ``other``, such as a restored backup.
+    def predates(self, other_state: ClaimedState) -> bool:
+        """Return whether this state is an older version of ``other_state``, such as a restored backup.
 
         That requires both an earlier save time and a term that is not higher. Neither is enough
         alone, because both clocks and terms can go backwards. Returns False for states that were
         saved under different Lease objects, which cannot be compared.
         """
-        if self.claim is None or other.claim is None:
+        if self.claim is None or other_state.claim is None:
             return False
         return (
-            self.claim.lease_uid == other.claim.lease_uid
-            and self.claim.term <= other.claim.term
-            and self.saved_state.saved_wall < other.saved_state.saved_wall
+            self.claim.lease_uid == other_state.claim.lease_uid
+            and self.claim.term <= other_state.claim.term
+            and self.saved_state.saved_wall < other_state.saved_state.saved_wall
         )
 
 
-def own_data(configmap: KubernetesObject) -> Payload:
+def dnslb_entries(configmap: KubernetesObject) -> Payload:
     """Return the entries of a ConfigMap that dnslb writes."""
-    keys = (STATE, ADDITIONS_KEY, XZ_KEY, CLAIM_KEY)
-    return {key: value for key, value in configmap.payload.items() if key in keys}
+    dnslb_keys = (JSON_KEY, ADDITIONS_KEY, XZ_KEY, CLAIM_KEY)
+    return {key: value for key, value in configmap.payload.items() if key in dnslb_keys}
 
 
 def encode_configmap(claimed_state: ClaimedState, description: str) -> Payload:
@@ -103,21 +103,21 @@ def encode_configmap(claimed_state: ClaimedState, description: str) -> Payload:
     """
     claim = claimed_state.claim
     base_state, additions = split_by_format(claimed_state.saved_state)
-    data = {STATE: to_bytes(base_state).decode()}
+    data = {JSON_KEY: to_bytes(base_state).decode()}
     if additions != SavedState():
         data[ADDITIONS_KEY] = to_bytes(additions).decode()
-    if _size(data) > STATE_BYTES_MAX - _CLAIM_BYTES_MAX:
-        # The compressed form has no `STATE` key. Older releases reject such a ConfigMap, so they
+    if _size_bytes(data) > STATE_BYTES_MAX - _CLAIM_BYTES_MAX:
+        # The compressed form has no `JSON_KEY` key. Older releases reject such a ConfigMap, so they
         # cannot misread the compressed data.
-        data = {XZ_KEY: _compress(_in_whole_seconds(claimed_state.saved_state))}
+        data = {XZ_KEY: _compress(_with_rounded_ages(claimed_state.saved_state))}
     has_flaps = bool(claimed_state.saved_state.state.checkpoint.guard.flaps)
-    if has_flaps and _size(data) > STATE_BYTES_MAX - _CLAIM_BYTES_MAX:
+    if has_flaps and _size_bytes(data) > STATE_BYTES_MAX - _CLAIM_BYTES_MAX:
         # The state is still too large, so drop the flap history. The only cost is that flapping
         # endpoints are republished sooner after a leader change.
-        data = {XZ_KEY: _compress(_in_whole_seconds(claimed_state.saved_state, with_flaps=False))}
+        data = {XZ_KEY: _compress(_with_rounded_ages(claimed_state.saved_state, with_flaps=False))}
     if claim is not None:
         data[CLAIM_KEY] = f"{claim.lease_uid} {claim.term} {claim.nonce}"
-    if (size := _size(data)) > STATE_BYTES_MAX:
+    if (size := _size_bytes(data)) > STATE_BYTES_MAX:
         raise StoreError(
             f"{description} would be {size} bytes, over the ConfigMap limit of {STATE_BYTES_MAX}; "
             "nothing was changed. Clear some overrides (see `dnslbctl overrides`), run fewer "
@@ -129,36 +129,36 @@ def encode_configmap(claimed_state: ClaimedState, description: str) -> Payload:
 _CLAIM_BYTES_MAX = 1024
 
 
-def _size(data: Mapping[str, str]) -> int:
+def _size_bytes(data: Mapping[str, str]) -> int:
     return sum(len(value.encode()) for value in data.values())
 
 
-def decode_configmap(found: KubernetesObject, location: str, namespace: str) -> ClaimedState:
+def decode_configmap(obj: KubernetesObject, location: str, namespace: str) -> ClaimedState:
     """Decode the ConfigMap. Raises `StoreError` if it is corrupt or has a newer format."""
-    target = f"-n {namespace} configmap {found.name}"
+    kubectl_args = f"-n {namespace} configmap {obj.name}"
     recovery_step = (
-        f"inspect it with `kubectl get {target} -o yaml`, then restore it from a backup. To "
+        f"inspect it with `kubectl get {kubectl_args} -o yaml`, then restore it from a backup. To "
         "start with an empty state instead, stop all instances and run `kubectl delete "
-        f"{target}`"
+        f"{kubectl_args}`"
     )
-    state, claim = _payload_text(found.payload, STATE), _payload_text(found.payload, CLAIM_KEY)
-    packed = _payload_text(found.payload, XZ_KEY)
-    if packed is not None and state is None:
-        saved = from_bytes(_decompress(packed, location, recovery_step), location, recovery_step)
+    state, claim = _payload_text(obj.payload, JSON_KEY), _payload_text(obj.payload, CLAIM_KEY)
+    xz_base64 = _payload_text(obj.payload, XZ_KEY)
+    if xz_base64 is not None and state is None:
+        saved = from_bytes(_decompress(xz_base64, location, recovery_step), location, recovery_step)
     elif state is None:
         raise StoreError(
-            f"{location} has no {STATE}, so dnslb cannot load its state. dnslb never resets its "
+            f"{location} has no {JSON_KEY}, so dnslb cannot load its state. dnslb never resets its "
             f"state automatically; {recovery_step}."
         )
     else:
         saved = from_bytes(state.encode(), location, recovery_step)
-        if (additions := _payload_text(found.payload, ADDITIONS_KEY)) is not None:
-            rest = from_bytes(additions.encode(), f"{ADDITIONS_KEY} in {location}", recovery_step)
-            saved = join_formats(saved, rest)
+        if (additions := _payload_text(obj.payload, ADDITIONS_KEY)) is not None:
+            extras = from_bytes(additions.encode(), f"{ADDITIONS_KEY} in {location}", recovery_step)
+            saved = join_formats(saved, extras)
     return ClaimedState(saved, _parse_claim(claim, location, recovery_step))
 
 
-def _in_whole_seconds(saved_state: SavedState, *, with_flaps: bool = True) -> SavedState:
+def _with_rounded_ages(saved_state: SavedState, *, with_flaps: bool = True) -> SavedState:
     """Return ``saved_state`` with the withdrawal guard's ages rounded to whole seconds.
 
     Fractional digits make up most of the encoded size, and the guard does not need that precision.

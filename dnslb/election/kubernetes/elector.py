@@ -89,7 +89,7 @@ class LeaseIdentity:
     """A random value that distinguishes this process from others with the same instance id."""
 
     @property
-    def identity(self) -> str:
+    def holder(self) -> str:
         return f"{self.instance_id}_{self.nonce}"
 
     @property
@@ -103,7 +103,7 @@ class ElectorContext:
 
     client: KubernetesObjects
     term_store: TermStore
-    workers: DnsWriters
+    dns_writers: DnsWriters
     log: EventRecorder
     alerts: Alerts
     on_error: Callable[[], None]
@@ -136,8 +136,8 @@ class KubernetesElector:
         self._wakeup = trio.Event()
         self._claim_needed = trio.Event()
         self._step_done = trio.Event()
-        self._failures = 0
-        self._call: trio.CancelScope | None = None
+        self._failure_count = 0
+        self._call_scope: trio.CancelScope | None = None
         self._last_clock_reading: Now | None = None
         self._resignation_backoff = ResignationBackoff()
         self.watched_lease: Watchable[KubernetesObject | None] = Watchable(None)
@@ -171,19 +171,19 @@ class KubernetesElector:
         if problem is None:
             self._context.alerts.clear(Kind.LEASE_STUCK)
             return
-        sentence = (
+        message = (
             f"no instance can acquire the Lease {subject}, so there is no leader and no failover: "
             f"{problem}"
         )
-        step = f"kubectl delete lease {self._identity.name} -n {self._identity.namespace}"
-        self._context.alerts.put("critical", Kind.LEASE_STUCK, subject, sentence, step)
+        delete_command = f"kubectl delete lease {self._identity.name} -n {self._identity.namespace}"
+        self._context.alerts.put("critical", Kind.LEASE_STUCK, subject, message, delete_command)
 
     async def _wait(self, until_boot: float) -> None:
         """Sleep until ``until_boot``, or until a watch event arrives or our lease expires."""
         now = self._clock.now()
         tenure = self._election.tenure_at(now.boot)
-        ends_at = math.inf if tenure is None else tenure.valid_until
-        wait_s = min(until_boot - now.boot, ends_at - now.boot, SLEEP_S_MAX)
+        expiry_boot = math.inf if tenure is None else tenure.valid_until
+        wait_s = min(until_boot - now.boot, expiry_boot - now.boot, SLEEP_S_MAX)
         with trio.move_on_after(max(wait_s, STEP_S)):
             await self._wakeup.wait()
         self._wakeup = trio.Event()
@@ -251,10 +251,10 @@ class KubernetesElector:
         except (StoreError, KubernetesOutcomeUnknown) as error:
             if not self._still_holds(tenure):
                 return True
-            sentence = f"this instance acquired the Lease, but cannot update DNS: {error}"
-            step = f"{next_step(error, self._identity.namespace)}; DNS is not updated until then"
+            message = f"this instance acquired the Lease, but cannot update DNS: {error}"
+            advice = f"{next_step(error, self._identity.namespace)}; DNS is not updated until then"
             self._context.alerts.put(
-                "critical", Kind.LEASE_STATE, self._identity.subject, sentence, step
+                "critical", Kind.LEASE_STATE, self._identity.subject, message, advice
             )
             return False
         self._context.alerts.clear(Kind.LEASE_STATE)
@@ -272,9 +272,9 @@ class KubernetesElector:
 
     async def _call_api(self, next_call: ReadLease | WriteLease) -> None:
         election = self._election
-        self._call = trio.CancelScope(deadline=self._clock.now().mono + next_call.within_s)
+        self._call_scope = trio.CancelScope(deadline=self._clock.now().mono + next_call.within_s)
         try:
-            with self._call:
+            with self._call_scope:
                 await self._send(next_call)
                 self._on_call_succeeded()
                 return
@@ -288,26 +288,26 @@ class KubernetesElector:
         except KubernetesError as error:
             self._on_call_failed(error)
         finally:
-            self._call = None
+            self._call_scope = None
 
     async def _send(self, next_call: ReadLease | WriteLease) -> None:
-        objects, election = self._context.client, self._election
+        client, election = self._context.client, self._election
         if isinstance(next_call, ReadLease):
-            election.on_read(await objects.read(ObjectKind.LEASE, self._identity.name), self._now())
+            election.on_read(await client.read(ObjectKind.LEASE, self._identity.name), self._now())
             return
         now = self._now()
         was_holder = election.tenure_at(now.boot) is not None
         election.on_write_sent(next_call, now)
-        if next_call.existing is None:
-            answer = await objects.create(ObjectKind.LEASE, self._identity.name, next_call.payload)
+        if next_call.base_lease is None:
+            resp = await client.create(ObjectKind.LEASE, self._identity.name, next_call.payload)
         else:
-            answer = await objects.replace(next_call.existing, next_call.payload)
-        election.on_write_succeeded(answer, self._now())
-        if next_call.step != "renew" or not was_holder:
-            self._context.log("lease", _DONE[next_call.step].format(where=self._identity.subject))
+            resp = await client.replace(next_call.base_lease, next_call.payload)
+        election.on_write_succeeded(resp, self._now())
+        if next_call.op != "renew" or not was_holder:
+            self._context.log("lease", _EVENTS[next_call.op].format(where=self._identity.subject))
 
     def _on_call_succeeded(self) -> None:
-        self._failures = 0
+        self._failure_count = 0
         self._context.alerts.clear(Kind.KUBERNETES)
 
     def _on_call_failed(self, error: KubernetesError) -> None:
@@ -316,16 +316,16 @@ class KubernetesElector:
         One transient failure raises no alert: there is time to retry before the Lease expires.
         """
         self._context.on_error()
-        self._failures += 1
+        self._failure_count += 1
         retry_after_s = error.retry_after_s if isinstance(error, KubernetesThrottled) else None
-        unknown = isinstance(error, KubernetesOutcomeUnknown | KubernetesInvalidResponse)
-        self._election.on_failure(self._now(), unknown=unknown, retry_after_s=retry_after_s or 0.0)
+        in_doubt = isinstance(error, KubernetesOutcomeUnknown | KubernetesInvalidResponse)
+        self._election.on_failure(self._now(), unknown=in_doubt, retry_after_s=retry_after_s or 0.0)
         is_refused = isinstance(error, KubernetesRefusal)
-        if self._failures >= FAILURES_BEFORE_ALERT or is_refused:
+        if self._failure_count >= FAILURES_BEFORE_ALERT or is_refused:
             subject = self._identity.subject
-            sentence = f"the Lease {subject} cannot be read or written. {error}"
-            step = f"{next_step(error, self._identity.namespace)}; {_NO_LEASE_TEXT}"
-            self._context.alerts.put("critical", Kind.KUBERNETES, subject, sentence, step)
+            message = f"the Lease {subject} cannot be read or written. {error}"
+            advice = f"{next_step(error, self._identity.namespace)}; {_NO_LEASE_TEXT}"
+            self._context.alerts.put("critical", Kind.KUBERNETES, subject, message, advice)
 
     # ------------------------------------------------------------------------------ watching
 
@@ -342,12 +342,12 @@ class KubernetesElector:
             except KubernetesError as error:
                 context.on_error()
                 if isinstance(error, KubernetesRefusal):
-                    sentence = (
+                    message = (
                         "the Lease cannot be watched, so this instance polls it and takes "
                         f"over more slowly when the leader stops. {error}"
                     )
-                    subject, step = identity.subject, next_step(error, identity.namespace)
-                    context.alerts.put("warning", Kind.KUBERNETES_WATCH, subject, sentence, step)
+                    subject, advice = identity.subject, next_step(error, identity.namespace)
+                    context.alerts.put("warning", Kind.KUBERNETES_WATCH, subject, message, advice)
                 if isinstance(error, KubernetesThrottled):
                     pause_s = max(pause_s, min(error.retry_after_s or 0.0, PAUSE_S_MAX))
             await trio.sleep(pause_s)
@@ -366,7 +366,7 @@ class KubernetesElector:
 
     def _log_holder_change(self) -> None:
         holder = self._election.holder
-        if holder == self._identity.identity:
+        if holder == self._identity.holder:
             return
         if holder:
             self._context.alerts.clear(Kind.LEASE_STATE)
@@ -395,7 +395,7 @@ class KubernetesElector:
         if not election.is_candidate or (not election.tenure_at(now.boot) and election.has_left):
             return
         if backs_off:
-            pause_s, text = self._resignation_backoff.add(reason, now.mono)
+            pause_s, text = self._resignation_backoff.record_resignation(reason, now.mono)
         else:
             pause_s = PAUSE_S_MIN
             text = (
@@ -407,7 +407,7 @@ class KubernetesElector:
         self._election.give_up(now.boot + pause_s)
         self._publish_lease()
         if token is not None:
-            await self._context.workers.quiesce(token)
+            await self._context.dns_writers.quiesce(token)
         self._election.allow_release()
         self._wakeup.set()
 
@@ -418,12 +418,12 @@ class KubernetesElector:
         """
         lease, election = self._current_lease, self._election
         if lease is not None:
-            await self._context.workers.quiesce(lease.token)
+            await self._context.dns_writers.quiesce(lease.token)
         if lease is None or self._current_lease is None or self._current_lease.token != lease.token:
             if lease is not None:
                 # Unblock the writers: a late renewal may still continue this term with the same
                 # fencing token.
-                self._context.workers.resume(lease.token)
+                self._context.dns_writers.resume(lease.token)
             raise CommandRefused("this instance lost the Lease before it could hand it over")
         election.give_up(self._clock.now().boot + election.timing.duration_s, successor)
         self._publish_lease()
@@ -447,15 +447,15 @@ class KubernetesElector:
         is_quiescent = self._current_lease is None
         if self._current_lease is not None:
             with trio.move_on_after(QUIESCE_TIMEOUT_S):
-                await self._context.workers.quiesce(self._current_lease.token)
+                await self._context.dns_writers.quiesce(self._current_lease.token)
                 is_quiescent = True
         self._election.give_up(math.inf)
         self._publish_lease()
         if not is_quiescent:
             return
         self._election.allow_release()
-        if self._call is not None:
-            self._call.cancel()
+        if self._call_scope is not None:
+            self._call_scope.cancel()
         self._wakeup.set()
         with trio.move_on_after(RELEASE_TIMEOUT_S):
             while not self._election.has_left:
@@ -466,7 +466,7 @@ _NO_LEASE_TEXT = (
     "this instance cannot update DNS without the Lease, so failover works only if another "
     "instance holds it"
 )
-_DONE = {
+_EVENTS = {
     "create": "created the missing Lease {where}; no instance is the leader yet",
     "acquire": "acquired the Lease {where}",
     "renew": "renewed the Lease {where} later than scheduled; this instance is still the leader",

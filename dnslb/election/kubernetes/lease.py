@@ -45,7 +45,7 @@ class LeaseRecord:
     """The holderIdentity; "" after a release."""
     duration_s: int = 0
     """How long other instances must wait after they observe a change; 1 after a release."""
-    acquired: str = ""
+    acquire_time: str = ""
     """The acquireTime by the holder's wall clock. Never used to compute expiry."""
     renew_time: str = ""
     """The renewTime by the holder's wall clock. Used only to distinguish two writes."""
@@ -59,11 +59,11 @@ class LeaseRecord:
         A release sets both times to the same value. An empty holder alone is not a release: an
         operator may have cleared it, or the Lease may just have been created.
         """
-        times_agree = self.acquired != "" and self.acquired == self.renew_time
+        times_agree = self.acquire_time != "" and self.acquire_time == self.renew_time
         return not self.holder and self.duration_s == RELEASED_DURATION_S and times_agree
 
 
-def from_spec(spec: Payload) -> LeaseRecord:
+def parse_lease_spec(spec: Payload) -> LeaseRecord:
     """Parse the ``spec`` of a Lease.
 
     Raises `InvalidValue` for values that no API server would store.
@@ -71,7 +71,7 @@ def from_spec(spec: Payload) -> LeaseRecord:
     record = LeaseRecord(
         holder=_spec_text(spec, "holderIdentity"),
         duration_s=_spec_int(spec, "leaseDurationSeconds"),
-        acquired=_spec_text(spec, "acquireTime"),
+        acquire_time=_spec_text(spec, "acquireTime"),
         renew_time=_spec_text(spec, "renewTime"),
         transitions=_spec_int(spec, "leaseTransitions"),
     )
@@ -86,15 +86,15 @@ def to_spec(record: LeaseRecord, base_spec: Payload) -> dict[str, JsonValue]:
         **base_spec,
         "holderIdentity": record.holder,
         "leaseDurationSeconds": record.duration_s,
-        "acquireTime": record.acquired or None,
+        "acquireTime": record.acquire_time or None,
         "renewTime": record.renew_time or None,
         "leaseTransitions": record.transitions,
     }
 
 
-def micro_time(wall: float) -> str:
+def format_micro_time(timestamp_wall: float) -> str:
     """Format a Unix time as a MicroTime: RFC 3339 in UTC with six decimals, as Go writes it."""
-    return datetime.fromtimestamp(wall, UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
+    return datetime.fromtimestamp(timestamp_wall, UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
 
 
 def _spec_text(spec: Payload, key: str) -> str:
@@ -117,7 +117,7 @@ def _spec_int(spec: Payload, key: str) -> int:
 
 Jitter = Callable[[], float]
 """A function that returns a uniform random number between 0 and 1."""
-Step = Literal["create", "acquire", "renew", "release"]
+LeaseOperation = Literal["create", "acquire", "renew", "release"]
 
 JITTER_S_MAX = 0.1
 """The maximum random delay that spreads out candidates waiting for the same expiry."""
@@ -163,16 +163,16 @@ class ReadLease:
 
 @dataclass(frozen=True, slots=True)
 class WriteLease:
-    """An instruction to update the Lease version ``existing``, or create it if that is None."""
+    """An instruction to update the Lease version ``base_lease``, or create it if that is None."""
 
-    step: Step
-    existing: KubernetesObject | None
+    op: LeaseOperation
+    base_lease: KubernetesObject | None
     record: LeaseRecord
     within_s: float
 
     @property
     def payload(self) -> Payload:
-        return to_spec(self.record, {} if self.existing is None else self.existing.payload)
+        return to_spec(self.record, {} if self.base_lease is None else self.base_lease.payload)
 
 
 @dataclass(frozen=True, slots=True)
@@ -190,7 +190,7 @@ class _OwnLeaseUpdate:
     """A Lease update that we sent, perhaps unconfirmed, and the version that it replaces."""
 
     uid: str
-    basis: str
+    base_version: str
     record: LeaseRecord
 
     def matches(self, uid: str, record: LeaseRecord) -> bool:
@@ -235,13 +235,13 @@ class LeaseElection:
         self._lease_object: KubernetesObject | None = None
         self._must_read = True
         # When the Lease's current version was first observed, on the boot clock.
-        self.changed_at = -math.inf
+        self.changed_boot = -math.inf
         # When the observed Lease expires, so that we may acquire it.
         self._acquirable_at = -math.inf
         # No request is sent before this time (backoff).
         self._retry_at = -math.inf
         self._renew_at = -math.inf
-        self._conflicts = 0
+        self._conflict_count = 0
         self._own_writes: tuple[_OwnLeaseUpdate, ...] = ()
         self._sent_write: _SentWrite | None = None
         self._tenure: LeaseTenure | None = None
@@ -250,7 +250,7 @@ class LeaseElection:
         self._clock_jump_boot = -math.inf
         # After giving up the Lease: the boot time from which to compete for it again. Otherwise
         # None.
-        self._candidate_from: float | None = None
+        self._compete_from_boot: float | None = None
         self._may_release = False
         self._successor = ""
 
@@ -268,21 +268,21 @@ class LeaseElection:
 
     def leader(self, now_boot: float) -> str:
         """Return the holder's identity at ``now_boot``, or "" if the Lease has expired."""
-        if self.is_ours:
+        if self.is_own_write:
             return self.holder if self.tenure_at(now_boot) is not None else ""
         return self.holder if now_boot < self._acquirable_at else ""
 
     @property
     def is_candidate(self) -> bool:
         """Whether this instance holds or competes for the Lease; False while it is leaving."""
-        return self._candidate_from is None
+        return self._compete_from_boot is None
 
     @property
-    def is_ours(self) -> bool:
+    def is_own_write(self) -> bool:
         """Whether this process wrote the last observed version of the Lease."""
-        return self._is_ours(self._lease_object, self.record)
+        return self._is_own_write(self._lease_object, self.record)
 
-    def _is_ours(self, found: KubernetesObject | None, record: LeaseRecord | None) -> bool:
+    def _is_own_write(self, found: KubernetesObject | None, record: LeaseRecord | None) -> bool:
         if found is None or record is None:
             return False
         return any(own_write.matches(found.uid, record) for own_write in self._own_writes)
@@ -295,7 +295,7 @@ class LeaseElection:
         Watch events can be stale. If an event suggests that this instance no longer holds the
         Lease, the instance reads the Lease to find out, instead of trusting the event.
         """
-        record = None if lease_object is None else from_spec(lease_object.payload)
+        record = None if lease_object is None else parse_lease_spec(lease_object.payload)
         if self._tenure is None:
             self._observe(lease_object, record, now.boot)
         elif not self._is_own_term(lease_object, record):
@@ -318,14 +318,16 @@ class LeaseElection:
 
         Raises `InvalidValue` if the Lease is malformed.
         """
-        record = None if lease is None else from_spec(lease.payload)
+        record = None if lease is None else parse_lease_spec(lease.payload)
         self._must_read = False
-        if not self._is_ours(lease, record) or self._may_be_restored(lease, record, now.boot):
+        if not self._is_own_write(lease, record) or self._may_be_restored(lease, record, now.boot):
             self._tenure = None
             # Forget our unconfirmed writes that were based on another version of the Lease: they
             # can no longer succeed.
             self._own_writes = tuple(
-                write for write in self._own_writes if (write.uid, write.basis) == version_of(lease)
+                write
+                for write in self._own_writes
+                if (write.uid, write.base_version) == version_of(lease)
             )
         self._observe(lease, record, now.boot)
 
@@ -338,7 +340,7 @@ class LeaseElection:
         """
         if self._tenure is None or now_boot < self._tenure.valid_until or record is None:
             return False
-        if now_boot - self.changed_at < self.timing.deadline_s:
+        if now_boot - self.changed_boot < self.timing.deadline_s:
             return False  # Each new version restarts the candidates' wait, so none has acquired it.
         is_same_renewal = self.record is not None and record.renew_time == self.record.renew_time
         return is_same_renewal and version_of(lease_object) != version_of(self._lease_object)
@@ -349,38 +351,38 @@ class LeaseElection:
         # Compare versions, not content: a holder with a frozen wall clock renews with identical
         # content.
         if version_of(found) != version_of(self._lease_object):
-            self.changed_at, self._acquirable_at = at, self._expiry_of(found, record, at)
+            self.changed_boot, self._acquirable_at = at, self._expiry_of(found, record, at)
         self._lease_object, self.record = found, record
 
     def _expiry_of(
         self, found: KubernetesObject | None, record: LeaseRecord | None, at: float
     ) -> float:
         """Return when a Lease version that was first observed at ``at`` may be taken over."""
-        spread_s = self._jitter() * JITTER_S_MAX
+        jitter_s = self._jitter() * JITTER_S_MAX
         own_duration_s = self.timing.duration_s
         if found is None or record is None:
             return self._acquirable_at
         if record.is_released and record == self.record:
             return self._acquirable_at  # Only the metadata has changed.
         if self._is_released_by_holder(found, record, at) and own_duration_s > RELEASED_DURATION_S:
-            return at + spread_s
+            return at + jitter_s
         if self._is_handed_to_us(found, record):
             return at
-        return max(self._acquirable_at, at + max(record.duration_s, own_duration_s) + spread_s)
+        return max(self._acquirable_at, at + max(record.duration_s, own_duration_s) + jitter_s)
 
     def _is_released_by_holder(
-        self, found: KubernetesObject, record: LeaseRecord, now_boot: float
+        self, lease: KubernetesObject, record: LeaseRecord, now_boot: float
     ) -> bool:
         """Return whether this version is a release, as far as the preceding one can confirm it.
 
         A release writes a new ``acquireTime``, unlike edits of the holder and the duration. It also
         keeps the term, unlike a restored backup of an earlier release.
         """
-        before = self.record
-        if before is None or self._lease_object is None or self._lease_object.uid != found.uid:
+        prev = self.record
+        if prev is None or self._lease_object is None or self._lease_object.uid != lease.uid:
             # The holder of a deleted Lease may still be writing, and cannot have released this one.
             return record.is_released and now_boot >= self._acquirable_at
-        is_new = record.acquired != before.acquired and record.transitions >= before.transitions
+        is_new = record.acquire_time != prev.acquire_time and record.transitions >= prev.transitions
         return record.is_released and is_new
 
     def _is_handed_to_us(self, lease_object: KubernetesObject, record: LeaseRecord) -> bool:
@@ -396,7 +398,7 @@ class LeaseElection:
             and self._lease_object.uid == lease_object.uid
             and record.holder == self.identity != old_record.holder
             and record.transitions == old_record.transitions
-            and record.acquired == record.renew_time != old_record.acquired
+            and record.acquire_time == record.renew_time != old_record.acquire_time
         )
 
     # ---------------------------------------------------------------------------- what is asked
@@ -406,39 +408,39 @@ class LeaseElection:
         now_boot, self.problem = now.boot, None
         if now_boot < self._retry_at:
             return Wait(self._retry_at)
-        if self._candidate_from is not None:
-            if now_boot < self._candidate_from:
-                return self._next_call_leaving(now)
-            self._candidate_from, self._own_writes, self._may_release = None, (), False
+        if self._compete_from_boot is not None:
+            if now_boot < self._compete_from_boot:
+                return self._next_call_while_leaving(now)
+            self._compete_from_boot, self._own_writes, self._may_release = None, (), False
         if self._must_read:
             return ReadLease(self._request_timeout_s(now_boot))
         record = self.record
         if record is None:
-            return self._write("create", now, LeaseRecord(duration_s=self.timing.duration_s))
-        if self.is_ours:
+            return self._plan_write("create", now, LeaseRecord(duration_s=self.timing.duration_s))
+        if self.is_own_write:
             if now_boot < self._renew_at:
                 return Wait(self._renew_at)
-            return self._write("renew", now, record)
+            return self._plan_write("renew", now, record)
         if now_boot < self._acquirable_at:
             return Wait(self._acquirable_at)
         if record.transitions >= TRANSITIONS_MAX:
             self.problem = "its leaseTransitions counter has reached the maximum"
             return Wait(math.inf)
-        return self._write("acquire", now, replace(record, transitions=record.transitions + 1))
+        return self._plan_write("acquire", now, replace(record, transitions=record.transitions + 1))
 
-    def _next_call_leaving(self, now: Now) -> NextCall:
-        assert self._candidate_from is not None
+    def _next_call_while_leaving(self, now: Now) -> NextCall:
+        assert self._compete_from_boot is not None
         if self._may_release and self._own_writes:
             if self._must_read:
                 return ReadLease(self._request_timeout_s(now.boot))
-            if self.is_ours:
+            if self.is_own_write:
                 assert self.record is not None
-                return self._write("release", now, self.record)
-        return Wait(self._candidate_from)
+                return self._plan_write("release", now, self.record)
+        return Wait(self._compete_from_boot)
 
-    def _write(self, step: Step, now: Now, record: LeaseRecord) -> WriteLease:
-        time, duration_s = micro_time(now.wall), self.timing.duration_s
-        match step:
+    def _plan_write(self, operation: LeaseOperation, now: Now, record: LeaseRecord) -> WriteLease:
+        time, duration_s = format_micro_time(now.wall), self.timing.duration_s
+        match operation:
             case "renew":
                 record = replace(record, renew_time=time, duration_s=duration_s)
             case "release" if self._successor:
@@ -451,11 +453,11 @@ class LeaseElection:
                 # client-go before 0.17 panics if acquireTime or renewTime is missing, so set both.
                 # Use different values, because a Lease with equal times and a duration of 1 s looks
                 # released.
-                record = replace(record, acquired=micro_time(0), renew_time=time)
-        if step != "release" and record.acquired == record.renew_time:
+                record = replace(record, acquire_time=format_micro_time(0), renew_time=time)
+        if operation != "release" and record.acquire_time == record.renew_time:
             # Equal times are reserved for releases, so that no edit of other fields resembles one.
-            record = replace(record, renew_time=micro_time(now.wall + 2e-6))
-        return WriteLease(step, self._lease_object, record, self._request_timeout_s(now.boot))
+            record = replace(record, renew_time=format_micro_time(now.wall + 2e-6))
+        return WriteLease(operation, self._lease_object, record, self._request_timeout_s(now.boot))
 
     def _request_timeout_s(self, now_boot: float) -> float:
         """Return the timeout for a request, short enough to leave time for a retry if it hangs."""
@@ -473,21 +475,21 @@ class LeaseElection:
 
     def on_write_succeeded(self, answer: KubernetesObject, now: Now) -> None:
         """Process a successful write. Raises `InvalidValue` if the returned Lease is malformed."""
-        request, record = self._sent_write, from_spec(answer.payload)
+        request, record = self._sent_write, parse_lease_spec(answer.payload)
         assert request is not None
-        self._sent_write, self._conflicts, existing = None, 0, request.write.existing
-        if existing is not None and (answer.uid != existing.uid or record != request.write.record):
+        self._sent_write, self._conflict_count, base = None, 0, request.write.base_lease
+        if base is not None and (answer.uid != base.uid or record != request.write.record):
             # The API server's response differs from the Lease that we sent, so do not count the
             # update as a renewal. Read the Lease again.
             self._must_read = True
             return
         self._observe(answer, record, now.boot)
-        match request.write.step:
+        match request.write.op:
             case "acquire" | "renew":
-                assert existing is not None
-                self._own_writes = (_OwnLeaseUpdate(answer.uid, existing.resource_version, record),)
+                assert base is not None
+                self._own_writes = (_OwnLeaseUpdate(answer.uid, base.resource_version, record),)
                 self._renew_at = request.sent_boot + self.timing.retry_s
-                if self._candidate_from is None:
+                if self._compete_from_boot is None:
                     valid_until = self._valid_until(request.sent_boot)
                     self._tenure = LeaseTenure(answer.uid, record.transitions, valid_until)
             case "release":
@@ -502,8 +504,8 @@ class LeaseElection:
         """Process a write that was rejected because the Lease had changed or was deleted."""
         self._sent_write, self._must_read = None, True
         # Reread at once after the first conflict, and back off if conflicts repeat.
-        pause_s = PAUSE_S_MIN * self._conflicts
-        self._conflicts += 1
+        pause_s = PAUSE_S_MIN * self._conflict_count
+        self._conflict_count += 1
         self._retry_at = now.boot + min(pause_s, self.timing.retry_s)
 
     def on_failure(self, now: Now, *, unknown: bool = False, retry_after_s: float = 0.0) -> None:
@@ -512,19 +514,19 @@ class LeaseElection:
         ``unknown`` means that the write may have been applied anyway. ``retry_after_s`` is the
         delay that the server asked for.
         """
-        sent, self._sent_write = self._sent_write, None
+        req, self._sent_write = self._sent_write, None
         self._must_read = True
-        if sent is not None and unknown and sent.write.step in ("acquire", "renew"):
-            existing = sent.write.existing
-            assert existing is not None
-            own_write = _OwnLeaseUpdate(existing.uid, existing.resource_version, sent.write.record)
+        if req is not None and unknown and req.write.op in ("acquire", "renew"):
+            base = req.write.base_lease
+            assert base is not None
+            own_write = _OwnLeaseUpdate(base.uid, base.resource_version, req.write.record)
             self._own_writes = (*self._own_writes, own_write)[-OWN_WRITES_MAX:]
         tenure = self.tenure_at(now.boot)
         if tenure is None:
             pause_s = self.timing.retry_s * (1 + ACQUIRE_JITTER * self._jitter())
         else:
             pause_s = min(self.timing.retry_s, (tenure.valid_until - now.boot) / 4)
-        if self._candidate_from is not None and self._may_release:
+        if self._compete_from_boot is not None and self._may_release:
             pause_s = 0.0
         pause_s = max(pause_s, PAUSE_S_MIN, min(retry_after_s, PAUSE_S_MAX))
         self._retry_at = now.boot + pause_s
@@ -538,20 +540,20 @@ class LeaseElection:
             self._tenure = replace(self._tenure, valid_until=-math.inf)
         self._renew_at = self._retry_at = -math.inf
 
-    def give_up(self, candidate_from: float, successor: str = "") -> None:
+    def give_up(self, compete_from_boot: float, successor: str = "") -> None:
         """Give up the right to write DNS at once, and do not try to acquire the Lease before
-        ``candidate_from``.
+        ``compete_from_boot``.
 
-        ``candidate_from`` is on the boot clock; infinity means never. The Lease object stays
+        ``compete_from_boot`` is on the boot clock; infinity means never. The Lease object stays
         unchanged until `allow_release` is called. It is then released to the instance
         ``successor``, or to any candidate if that is "".
         """
         self._tenure, self._successor = None, successor
-        self._candidate_from = max(candidate_from, self._candidate_from or -math.inf)
+        self._compete_from_boot = max(compete_from_boot, self._compete_from_boot or -math.inf)
 
     def allow_release(self) -> None:
         """Allow the Lease to be released, now that no DNS write is in flight any more."""
-        self._may_release = self._candidate_from is not None
+        self._may_release = self._compete_from_boot is not None
         self._retry_at = -math.inf
 
     @property

@@ -27,7 +27,7 @@ from typing import Literal
 import trio
 
 from dnslb.api.alert_kinds import Kind
-from dnslb.election.interfaces import EventRecorder, NewestEpoch
+from dnslb.election.interfaces import EventRecorder, GetNewestEpoch
 from dnslb.election.kubernetes.api_codec import (
     KubernetesObject,
     KubernetesObjects,
@@ -39,8 +39,8 @@ from dnslb.election.kubernetes.configmap_codec import (
     Claim,
     ClaimedState,
     decode_configmap,
+    dnslb_entries,
     encode_configmap,
-    own_data,
 )
 from dnslb.election.kubernetes.error_advice import next_step
 from dnslb.election.state_codec import SavedState
@@ -94,7 +94,7 @@ class _TermSuperseded(StoreError):
 
 
 @dataclass(frozen=True, slots=True)
-class _LastSeen:
+class _Snapshot:
     """The newest known state, and the ConfigMap as it was last read or written."""
 
     state: ClaimedState
@@ -110,7 +110,7 @@ class _LastSeen:
         """Return whether ``configmap`` still has the data that was last read or written."""
         if self.loss is not None or self.configmap is None or self.state.claim is None:
             return False
-        return own_data(configmap) == own_data(self.configmap)
+        return dnslb_entries(configmap) == dnslb_entries(self.configmap)
 
 
 def _ignore_event(kind: str, message: str, **fields: object) -> None:
@@ -120,32 +120,32 @@ def _ignore_event(kind: str, message: str, **fields: object) -> None:
 class KubernetesStateStore:
     """Implements `dnslb.ports.StateStore` and the elector's `TermStore` with a ConfigMap.
 
-    ``name`` names both the ConfigMap and the Lease in ``namespace``. ``lease`` returns this
-    instance's current lease. ``newest_epoch`` returns the highest epoch in our ownership markers,
-    and is called when a new epoch is chosen. ``hand_over`` releases the Lease with a reason; it is
-    None if there is no elector.
+    ``name`` names both the ConfigMap and the Lease in ``namespace``. ``get_lease`` returns this
+    instance's current lease. ``get_newest_epoch`` returns the highest epoch in our ownership
+    markers, and is called when a new epoch is chosen. ``hand_over`` releases the Lease with a
+    reason; it is None if there is no elector.
     """
 
     def __init__(
         self,
-        objects: KubernetesObjects,
+        client: KubernetesObjects,
         namespace: str,
         name: str,
         clock: Clock,
         alerts: Alerts,
-        lease: Callable[[], Lease | None],
-        newest_epoch: NewestEpoch,
+        get_lease: Callable[[], Lease | None],
+        get_newest_epoch: GetNewestEpoch,
         *,
         record_event: EventRecorder = _ignore_event,
         hand_over: Callable[[str], Awaitable[None]] | None = None,
     ) -> None:
-        self._client = objects
+        self._client = client
         self._namespace = namespace
         self._name = name
         self._clock = clock
         self._alerts = alerts
-        self._lease = lease
-        self._newest_epoch = newest_epoch
+        self._get_lease = get_lease
+        self._get_max_epoch = get_newest_epoch
         self._record_event = record_event
         self._hand_over = hand_over
         self._description = f"The ConfigMap {namespace}/{name}"
@@ -156,7 +156,7 @@ class KubernetesStateStore:
         self._publish: PublishState | None = None
         self._published_state: StoredState | None = None
         self._claim: Claim | None = None
-        self._last_seen: _LastSeen | None = None
+        self._last_snapshot: _Snapshot | None = None
         self._must_read = True
         # The ConfigMap versions that we recently wrote. The watch reports them too,
         # possibly late, and they must not be mistaken for external changes.
@@ -171,67 +171,67 @@ class KubernetesStateStore:
 
     async def run(self, publish_state: PublishState) -> None:
         self._publish = publish_state
-        await self._load()
+        await self._load_with_retries()
         self._loaded.set()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._watch)
+            nursery.start_soon(self._watch_configmap)
             nursery.start_soon(self._report_lost_state)
             await self._check_loop()
 
-    async def _load(self) -> None:
+    async def _load_with_retries(self) -> None:
         """Retry until the ConfigMap has been read.
 
         An unreachable API server is not an empty state.
         """
-        failures = 0
+        failure_count = 0
         while True:
             try:
                 async with self._lock:
-                    await self._read()
+                    await self._read_configmap()
                     self._publish_if_changed()
                 self._set_alert(None)
                 return
             except KubernetesError as error:
-                failures += 1
-                sentence = f"{self._description} cannot be read. {error}"
-                step = self._next_step(error, f"until then, {_DNS_NOT_UPDATED} by this instance")
-                self._set_alert(("critical", sentence, step))
-            await trio.sleep(_RETRY_BACKOFF.delay_s(failures, random.random()))
+                failure_count += 1
+                message = f"{self._description} cannot be read. {error}"
+                advice = self._next_step(error, f"until then, {_DNS_NOT_UPDATED} by this instance")
+                self._set_alert(("critical", message, advice))
+            await trio.sleep(_RETRY_BACKOFF.delay_s(failure_count, random.random()))
 
-    async def _watch(self) -> None:
+    async def _watch_configmap(self) -> None:
         """Watch the ConfigMap, and request a check whenever an unknown version appears."""
-        failures = 0
+        failure_count = 0
         while True:
             try:
                 async with self._client.watch(ObjectKind.CONFIG_MAP, self._name) as changes:
                     async for configmap in changes:
-                        failures, self._watch_alert = 0, None
+                        failure_count, self._watch_alert = 0, None
                         self._set_alert(self._alert)
                         # Wait for any write in progress, so that the event for that write is
                         # recognized as ours.
                         async with self._lock:
-                            known = (version_of(self._snapshot.configmap), *self._own_versions)
-                            if version_of(configmap) not in known:
-                                self._check_soon()
+                            versions = (version_of(self._snapshot.configmap), *self._own_versions)
+                            if version_of(configmap) not in versions:
+                                self._request_check()
             except KubernetesError as error:
-                failures += 1
-                sentence = f"{self._description} cannot be watched. {error}"
-                step = self._next_step(
+                failure_count += 1
+                message = f"{self._description} cannot be watched. {error}"
+                advice = self._next_step(
                     error, f"until this is fixed, dnslb polls the ConfigMap every {RETRY_S:g} s"
                 )
-                self._watch_alert = ("warning", sentence, step)
+                self._watch_alert = ("warning", message, advice)
                 self._set_alert(self._alert)
-                self._check_soon()
-            await trio.sleep(_RETRY_BACKOFF.delay_s(max(1, failures), random.random()))
+                self._request_check()
+            await trio.sleep(_RETRY_BACKOFF.delay_s(max(1, failure_count), random.random()))
 
-    def _check_soon(self) -> None:
+    def _request_check(self) -> None:
         self._has_watch_event = True
         self._wakeup.set()
 
     @property
-    def _snapshot(self) -> _LastSeen:
-        assert self._last_seen is not None
-        return self._last_seen
+    def _snapshot(self) -> _Snapshot:
+        assert self._last_snapshot is not None
+        return self._last_snapshot
 
     def _publish_if_changed(self) -> None:
         saved_state = self._snapshot.state.saved_state
@@ -259,7 +259,7 @@ class KubernetesStateStore:
                 self._probe_at = math.inf
             try:
                 async with self._lock:
-                    was_rewritten = await self._check()
+                    was_rewritten = await self._check_and_repair()
             except _TermSuperseded:
                 # This instance has lost the Lease. The elector will notice that too, and end the
                 # term.
@@ -272,14 +272,14 @@ class KubernetesStateStore:
                 if was_rewritten:
                     await trio.sleep(REPAIR_INTERVAL_S_MIN)
 
-    async def _check(self) -> bool:
+    async def _check_and_repair(self) -> bool:
         """Read the ConfigMap; as the holder, also restore it or test that it is writable.
 
         Returns whether it had to be restored. Raises `StoreError` or `KubernetesError` on failure.
         """
         with trio.move_on_after(CHECK_S_MAX):
             for _ in range(CONFLICTS_MAX):
-                snapshot = await self._read()
+                snapshot = await self._read_configmap()
                 self._publish_if_changed()
                 if self._claim is None:
                     return False
@@ -287,14 +287,14 @@ class KubernetesStateStore:
                     if snapshot.loss is None:
                         await self._probe_write_access(snapshot)
                     else:
-                        await self._write(snapshot, snapshot.state)
+                        await self._write_configmap(snapshot, snapshot.state)
                 except KubernetesConflict:
                     continue
                 return snapshot.loss is not None
             raise StoreError("Another Kubernetes client keeps changing the ConfigMap.")
         raise KubernetesTemporary(f"No response from the API server within {CHECK_S_MAX:g} s.")
 
-    async def _probe_write_access(self, snapshot: _LastSeen) -> None:
+    async def _probe_write_access(self, snapshot: _Snapshot) -> None:
         """Send a no-op update, to detect a missing permission before a failover depends on it.
 
         The API server runs authorization and admission for such an update, but does not store it.
@@ -303,7 +303,7 @@ class KubernetesStateStore:
         self._refuse_immutable(snapshot.configmap)
         if self._failing_since is not None or self._clock.now().mono >= self._probe_at:
             configmap = await self._client.replace(snapshot.configmap, snapshot.configmap.payload)
-            self._last_seen = replace(snapshot, configmap=configmap)
+            self._last_snapshot = replace(snapshot, configmap=configmap)
             self._postpone_probe()
 
     def _probe_soon(self) -> None:
@@ -314,87 +314,87 @@ class KubernetesStateStore:
         self._probe_at = self._clock.now().mono + PROBE_INTERVAL_S if self._claim else math.inf
 
     async def _on_check_failed(self, error: StoreError | KubernetesError) -> None:
-        now, loss = self._clock.now().mono, self._snapshot.loss
-        is_first = self._failing_since is None
+        now, loss_cause = self._clock.now().mono, self._snapshot.loss
+        is_first_error = self._failing_since is None
         if self._failing_since is None:
             self._failing_since = now
-        if is_first and not (loss or isinstance(error, StoreError | KubernetesRefusal)):
+        if is_first_error and not (loss_cause or isinstance(error, StoreError | KubernetesRefusal)):
             return
         if self._claim is None:
             if isinstance(error, StoreError):
-                step = self._next_step(error, f"{_DNS_NOT_UPDATED} until then")
-                self._set_alert(("critical", str(error), step))
+                advice = self._next_step(error, f"{_DNS_NOT_UPDATED} until then")
+                self._set_alert(("critical", str(error), advice))
             else:
-                step = self._next_step(
+                advice = self._next_step(
                     error,
                     "DNS is not affected now, because this instance is not the leader; it "
                     "will read the ConfigMap again when it takes over",
                 )
-                self._set_alert(("warning", f"{self._description} cannot be read. {error}", step))
+                self._set_alert(("warning", f"{self._description} cannot be read. {error}", advice))
             return
-        problem = f"was {loss} and cannot be rewritten" if loss else "cannot be updated"
-        sentence = (
+        problem = f"was {loss_cause} and cannot be rewritten" if loss_cause else "cannot be updated"
+        message = (
             f"{self._description} {problem}, so drain, force and pause commands are rejected and "
             f"{_DNS_NOT_UPDATED}. {error}"
         )
         consequence = "dnslb keeps retrying"
-        if loss:
+        if loss_cause:
             consequence += (
                 "; do not restart this instance, because its memory may hold the only copy of the "
                 "state"
             )
-        self._set_alert(("critical", sentence, self._next_step(error, consequence)))
+        self._set_alert(("critical", message, self._next_step(error, consequence)))
         # Hand over only if that can help. No successor can write an immutable ConfigMap, and if the
         # stored state was lost, this instance may have the only copy.
-        may_handover_help = loss is None and not isinstance(error, StoreImmutable)
+        may_handover_help = loss_cause is None and not isinstance(error, StoreImmutable)
         if may_handover_help and self._hand_over and now - self._failing_since >= HAND_OVER_AFTER_S:
             await self._hand_over("this instance cannot update the ConfigMap")
 
     # ----------------------------------------------------------------------------------- reading
 
-    async def _read(self) -> _LastSeen:
+    async def _read_configmap(self) -> _Snapshot:
         """Read the ConfigMap. If that fails, the known state is kept.
 
         Raises `KubernetesError`, and `StoreError` if its content cannot be trusted.
         """
         configmap = await self._client.read(ObjectKind.CONFIG_MAP, self._name)
-        old_snapshot = self._last_seen
+        old_snapshot = self._last_snapshot
         if configmap is None or not configmap.payload:
-            kept = ClaimedState(SavedState(), None) if old_snapshot is None else old_snapshot.state
-            loss: _LossCause = "deleted" if configmap is None else "emptied"
-            snapshot = _LastSeen(kept, configmap, None if kept.claim is None else loss)
+            state = ClaimedState(SavedState(), None) if old_snapshot is None else old_snapshot.state
+            loss_cause: _LossCause = "deleted" if configmap is None else "emptied"
+            snapshot = _Snapshot(state, configmap, None if state.claim is None else loss_cause)
         elif old_snapshot is not None and old_snapshot.is_intact_in(configmap):
             snapshot = replace(old_snapshot, configmap=configmap)
         else:
             snapshot = self._reconcile(configmap, old_snapshot)
-        self._last_seen, self._must_read = snapshot, False
+        self._last_snapshot, self._must_read = snapshot, False
         return snapshot
 
-    def _reconcile(self, found: KubernetesObject, old_snapshot: _LastSeen | None) -> _LastSeen:
+    def _reconcile(self, obj: KubernetesObject, old_snapshot: _Snapshot | None) -> _Snapshot:
         """Choose between the changed ConfigMap and the state in memory.
 
         Raises `StoreError` if the ConfigMap is unreadable and this instance must not overwrite it.
         """
         try:
-            stored_state = decode_configmap(found, self._description, self._namespace)
+            stored_state = decode_configmap(obj, self._description, self._namespace)
         except StoreError:
             # Overwrite an unreadable ConfigMap only as the leader that claimed it; otherwise its
             # data may be newer than ours. If it has none of our keys, it belongs to another
             # application.
-            if old_snapshot is None or self._claim is None or not own_data(found):
+            if old_snapshot is None or self._claim is None or not dnslb_entries(obj):
                 raise
-            return _LastSeen(old_snapshot.state, found, "damaged")
+            return _Snapshot(old_snapshot.state, obj, "damaged")
         if old_snapshot is None:
-            return _LastSeen(stored_state, found)
-        known = old_snapshot.state
+            return _Snapshot(stored_state, obj)
+        prev = old_snapshot.state
         if self._claim is None:
-            is_current = not stored_state.predates(known)
+            is_current = not stored_state.predates(prev)
         else:
             # If the ConfigMap still has our claim but a newer state, we wrote that state and the
             # response was lost.
-            is_late = stored_state.saved_state.saved_wall > known.saved_state.saved_wall
-            is_current = stored_state == known or (stored_state.claim == self._claim and is_late)
-        return _LastSeen(stored_state, found) if is_current else _LastSeen(known, found, "replaced")
+            is_newer = stored_state.saved_state.saved_wall > prev.saved_state.saved_wall
+            is_current = stored_state == prev or (stored_state.claim == self._claim and is_newer)
+        return _Snapshot(stored_state, obj) if is_current else _Snapshot(prev, obj, "replaced")
 
     async def _confirm_lease(self, claim: Claim) -> None:
         """Read the Lease, and raise `_TermSuperseded` unless it still matches ``claim``."""
@@ -418,7 +418,7 @@ class KubernetesStateStore:
         async with self._lock:
             with self._as_store_error("cannot be claimed"):
                 for _ in range(CONFLICTS_MAX):
-                    snapshot = await self._read()
+                    snapshot = await self._read_configmap()
                     saved_state, previous_claim = snapshot.state
                     if not claim.keeps_epoch_of(previous_claim):
                         if previous_claim is not None:
@@ -426,11 +426,11 @@ class KubernetesStateStore:
                             # from before the Lease was recreated or restored. Read the Lease to
                             # make sure that we still hold it.
                             await self._confirm_lease(claim)
-                        max_epoch = await self._newest_epoch() if max_epoch is None else max_epoch
+                        max_epoch = await self._get_max_epoch() if max_epoch is None else max_epoch
                         epoch = next_epoch(self._clock.now().wall, saved_state.epoch, max_epoch)
                         saved_state = replace(saved_state, epoch=epoch)
                     try:
-                        await self._write(snapshot, ClaimedState(saved_state, claim))
+                        await self._write_configmap(snapshot, ClaimedState(saved_state, claim))
                     except KubernetesConflict:
                         continue
                     if previous_claim is None and max_epoch:
@@ -448,7 +448,7 @@ class KubernetesStateStore:
     def end_term(self) -> None:
         self._claim, self._probe_at = None, math.inf
         self._must_read = True
-        self._check_soon()
+        self._request_check()
 
     # --------------------------------------------------------------------------------- proposing
 
@@ -457,23 +457,23 @@ class KubernetesStateStore:
             claim, remaining_s = self._require_claim()
             with trio.move_on_after(remaining_s), self._as_store_error("is unchanged"):
                 for _ in range(CONFLICTS_MAX):
-                    snapshot = await self._read() if self._must_read else self._snapshot
+                    snapshot = await self._read_configmap() if self._must_read else self._snapshot
                     if snapshot.state.claim != claim:
                         # Another instance may have become leader and claimed the ConfigMap while we
                         # waited, so check that we still hold the Lease.
                         await self._confirm_lease(claim)
-                    saved = snapshot.state.saved_state.with_changes(changes, self._clock.now().wall)
+                    state = snapshot.state.saved_state.with_changes(changes, self._clock.now().wall)
                     try:
-                        await self._write(snapshot, ClaimedState(saved, claim))
+                        await self._write_configmap(snapshot, ClaimedState(state, claim))
                     except KubernetesConflict:
                         continue
                     except (KubernetesError, StoreUncertain):
                         self._probe_soon()
                         raise
-                    self._published_state = saved.state
+                    self._published_state = state.state
                     self._failing_since = None
                     self._set_alert(None)
-                    return saved.state
+                    return state.state
                 raise StoreError(
                     f"{self._description} could not be updated: another client keeps changing it."
                 )
@@ -487,17 +487,17 @@ class KubernetesStateStore:
         """Return our claim and the seconds left on the lease, or raise `StoreError` if not the
         holder.
         """
-        claim, lease, at = self._claim, self._lease(), self._clock.now().boot
-        if claim is None or lease is None or lease.term != claim.term or not lease.is_valid_at(at):
+        claim, lease, now = self._claim, self._get_lease(), self._clock.now().boot
+        if claim is None or lease is None or lease.term != claim.term or not lease.is_valid_at(now):
             raise StoreError(
                 "This instance does not hold the Lease, so nothing was changed; `dnslbctl "
                 "status` shows the leader."
             )
-        return claim, lease.good_until_boot - at
+        return claim, lease.good_until_boot - now
 
     # ----------------------------------------------------------------------------------- writing
 
-    async def _write(self, snapshot: _LastSeen, claimed_state: ClaimedState) -> None:
+    async def _write_configmap(self, snapshot: _Snapshot, claimed_state: ClaimedState) -> None:
         """Write ``claimed_state`` to the ConfigMap by compare-and-swap against ``snapshot``.
 
         If there is no response, a read determines the outcome. The write may still arrive later,
@@ -509,19 +509,19 @@ class KubernetesStateStore:
         # ordered.
         wall = max(self._clock.now().wall, snapshot.state.saved_state.saved_wall + 0.001)
         claimed_state = ClaimedState(replace(claimed_state.saved_state, saved_wall=wall), claim)
-        data = await self._encode_state(claimed_state)
+        payload = await self._encode_state(claimed_state)
         self._must_read = True
         if snapshot.loss is not None:
             await self._confirm_lease(claim)
         try:
             if snapshot.configmap is None:
-                configmap = await self._client.create(ObjectKind.CONFIG_MAP, self._name, data)
+                configmap = await self._client.create(ObjectKind.CONFIG_MAP, self._name, payload)
             else:
                 self._refuse_immutable(snapshot.configmap)
-                configmap = await self._client.replace(snapshot.configmap, data)
+                configmap = await self._client.replace(snapshot.configmap, payload)
         except KubernetesOutcomeUnknown as error:
-            configmap = await self._read_back(data, error)
-        self._last_seen, self._must_read = _LastSeen(claimed_state, configmap), False
+            configmap = await self._read_back(payload, error)
+        self._last_snapshot, self._must_read = _Snapshot(claimed_state, configmap), False
         self._own_versions.append(version_of(configmap))
         self._postpone_probe()
         if snapshot.loss is not None:
@@ -542,15 +542,15 @@ class KubernetesStateStore:
 
     async def _read_back(self, data: object, error: KubernetesOutcomeUnknown) -> KubernetesObject:
         """Return the ConfigMap if an unconfirmed write was applied, or raise `StoreUncertain`."""
-        sentence = f"{self._description} may or may not have been updated. {error}"
+        message = f"{self._description} may or may not have been updated. {error}"
         with trio.move_on_after(READ_BACK_S_MAX):
             try:
                 configmap = await self._client.read(ObjectKind.CONFIG_MAP, self._name)
             except KubernetesError as read_error:
-                raise StoreUncertain(sentence) from read_error
+                raise StoreUncertain(message) from read_error
             if configmap is not None and configmap.payload == data:
                 return configmap
-        raise StoreUncertain(sentence) from error
+        raise StoreUncertain(message) from error
 
     @contextmanager
     def _as_store_error(self, outcome: str) -> Iterator[None]:
@@ -569,16 +569,16 @@ class KubernetesStateStore:
         before.
         """
         await self._began_without_state.wait()
-        sentence = (
+        message = (
             f"any earlier overrides (drain, force, pause) are lost: {self._description} was "
             "missing or empty when this instance became the leader, although this "
             "installation has written DNS before"
         )
-        step = (
+        advice = (
             "check what is in effect with dnslbctl overrides and dnslbctl changes, then "
             "reapply the missing overrides. This alert clears after an hour"
         )
-        self._alerts.put("warning", LOSS_ALERT, f"{self._namespace}/{self._name}", sentence, step)
+        self._alerts.put("warning", LOSS_ALERT, f"{self._namespace}/{self._name}", message, advice)
         await trio.sleep(STATE_LOST_ALERT_S)
         self._alerts.clear(LOSS_ALERT)
 
@@ -595,7 +595,7 @@ class KubernetesStateStore:
         if (active_alert := alert or self._watch_alert) is None:
             self._alerts.clear(STATE_ALERT)
         else:
-            severity, sentence, step = active_alert
+            severity, message, advice = active_alert
             subject = f"{self._namespace}/{self._name}"
             facts = AlertFacts(causes=((Kind.KUBERNETES, subject),))
-            self._alerts.put(severity, STATE_ALERT, subject, sentence, step, facts)
+            self._alerts.put(severity, STATE_ALERT, subject, message, advice, facts)

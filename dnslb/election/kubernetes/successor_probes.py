@@ -19,7 +19,7 @@ from typing import TypeVar
 import msgspec
 import trio
 
-from dnslb.election.interfaces import Probe
+from dnslb.election.interfaces import ProbeProviders
 from dnslb.election.kubernetes.api_codec import (
     JsonValue,
     KubernetesObject,
@@ -79,27 +79,27 @@ class LeaseSuccessors:
     identity: LeaseIdentity
     client: KubernetesObjects
     elector: KubernetesElector
-    probe: Probe
+    probe: ProbeProviders
     _request_numbers: Iterator[int] = field(default_factory=lambda: count(1), init=False)
 
     async def request_probes(self, request: ProbeRequest) -> Mapping[str, ProbeReply]:
-        probe = _Request(self.identity.identity, next(self._request_numbers), request)
+        probe = _Request(self.identity.holder, next(self._request_numbers), request)
         decoded_replies: list[_Reply | None] = []
 
         def post_request(lease: KubernetesObject) -> Annotations | None:
-            is_holder = _holder(lease) == probe.holder
-            return {**_other_annotations(lease), REQUEST: _encode(probe)} if is_holder else None
+            is_holder = _holder_identity(lease) == probe.holder
+            return {**_non_probe_annotations(lease), REQUEST: _encode(probe)} if is_holder else None
 
         def collect_replies(lease: KubernetesObject) -> Annotations | None:
-            if _request_in(lease) != probe:
+            if _probe_request_of(lease) != probe:
                 return None
-            keys = (key for key in _annotations(lease) if key.startswith(f"{REQUEST}-"))
-            decoded_replies[:] = [_decode(lease, key, _Reply) for key in keys]
-            return _other_annotations(lease)
+            reply_keys = (key for key in _annotations(lease) if key.startswith(f"{REQUEST}-"))
+            decoded_replies[:] = [_decode_annotation(lease, key, _Reply) for key in reply_keys]
+            return _non_probe_annotations(lease)
 
-        await self._edit(post_request)
+        await self._update_lease(post_request)
         await trio.sleep(_REPLY_WAIT_S)
-        await self._edit(collect_replies)
+        await self._update_lease(collect_replies)
         replies = {entry.identity: entry.reply for entry in decoded_replies if entry is not None}
         return dict(sorted(replies.items()))
 
@@ -112,24 +112,24 @@ class LeaseSuccessors:
         watched_lease, last_probe = self.elector.watched_lease, None
         while True:
             revision = watched_lease.revision
-            probe = None if watched_lease.value is None else _request_in(watched_lease.value)
-            if probe is not None and probe != last_probe and probe.holder != self.identity.identity:
+            probe = None if watched_lease.value is None else _probe_request_of(watched_lease.value)
+            if probe is not None and probe != last_probe and probe.holder != self.identity.holder:
                 last_probe = probe
-                await self._reply(probe)
+                await self._post_reply(probe)
             await watched_lease.wait_changed(revision)
 
-    async def _reply(self, probe: _Request) -> None:
+    async def _post_reply(self, probe: _Request) -> None:
         reply = await self.probe(probe.request)
         key = f"{REQUEST}-{self.identity.nonce}"
-        text = _encode(_Reply(self.identity.identity, reply))
+        text = _encode(_Reply(self.identity.holder, reply))
 
-        def add(lease: KubernetesObject) -> Annotations | None:
-            return {**_annotations(lease), key: text} if _request_in(lease) == probe else None
+        def add_reply(lease: KubernetesObject) -> Annotations | None:
+            return {**_annotations(lease), key: text} if _probe_request_of(lease) == probe else None
 
         if any(reply.successes.values()):
-            await self._edit(add)
+            await self._update_lease(add_reply)
 
-    async def _edit(self, edit: Callable[[KubernetesObject], Annotations | None]) -> None:
+    async def _update_lease(self, edit: Callable[[KubernetesObject], Annotations | None]) -> None:
         """Replace the Lease's annotations with the result of ``edit``, unless that is None.
 
         A failure only loses this round's replies; the elector alerts if the API server keeps
@@ -141,7 +141,7 @@ class LeaseSuccessors:
                 try:
                     lease = await self.client.read(ObjectKind.LEASE, self.identity.name)
                     if lease is not None and (annotations := edit(lease)) is not None:
-                        await self.client.replace(_annotated(lease, annotations), lease.payload)
+                        await self.client.replace(_annotate(lease, annotations), lease.payload)
                     return
                 except KubernetesConflict:
                     await trio.sleep(0.05)
@@ -155,7 +155,7 @@ class LeaseSuccessors:
         )
 
 
-def _holder(lease: KubernetesObject) -> JsonValue:
+def _holder_identity(lease: KubernetesObject) -> JsonValue:
     return lease.payload.get("holderIdentity")
 
 
@@ -169,33 +169,33 @@ def _annotations(lease: KubernetesObject) -> Annotations:
     return annotations if isinstance(annotations, dict) else {}
 
 
-def _other_annotations(lease: KubernetesObject) -> Annotations:
+def _non_probe_annotations(lease: KubernetesObject) -> Annotations:
     """Return the annotations that are neither a request nor a reply."""
     return {key: text for key, text in _annotations(lease).items() if not key.startswith(REQUEST)}
 
 
-def _annotated(lease: KubernetesObject, annotations: Annotations) -> KubernetesObject:
+def _annotate(lease: KubernetesObject, annotations: Annotations) -> KubernetesObject:
     metadata: JsonValue = {**_metadata(lease), "annotations": dict(annotations)}
     return replace(lease, document={**lease.document, "metadata": metadata})
 
 
-def _request_in(lease: KubernetesObject) -> _Request | None:
+def _probe_request_of(lease: KubernetesObject) -> _Request | None:
     """Return the current holder's probe request, if the Lease has one."""
-    probe = _decode(lease, REQUEST, _Request)
-    return probe if probe is not None and probe.holder == _holder(lease) else None
+    probe = _decode_annotation(lease, REQUEST, _Request)
+    return probe if probe is not None and probe.holder == _holder_identity(lease) else None
 
 
 def _encode(message: _Request | _Reply) -> str:
     return msgspec.json.encode(message).decode()
 
 
-def _decode(lease: KubernetesObject, key: str, kind: type[T]) -> T | None:
+def _decode_annotation(lease: KubernetesObject, key: str, message_type: type[T]) -> T | None:
     """Decode a JSON annotation of the Lease; return None if it is missing or malformed."""
     text = _annotations(lease).get(key)
     if not isinstance(text, str):
         return None
     try:
-        return msgspec.json.decode(text, type=kind)
+        return msgspec.json.decode(text, type=message_type)
     except msgspec.MsgspecError as error:
         log.debug("ignoring the annotation %s of the Lease: %s", key, error)
         return None

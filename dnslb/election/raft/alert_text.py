@@ -16,7 +16,7 @@ from dnslb.api.text import and_more, join_words
 from dnslb.model.views.status import NO_FACTS, AlertFacts, Severity
 
 LISTED_MAX = 4
-RAFT = "dnslbctl raft"
+COMMAND = "dnslbctl raft"
 _RESET_STEP = (
     "move its state directory away, and start it without --raft-bootstrap; dnslbctl status then "
     "shows how to add it"
@@ -39,12 +39,12 @@ AlertsByKey = dict[tuple[Kind | PeerKind, str], AlertText]
 
 def add_voter_command(member_id: str, address: str = ADDRESS_PLACEHOLDER) -> str:
     """Return the command that adds a member as a voter."""
-    return f"{RAFT} add-voter {member_id} {address}"
+    return f"{COMMAND} add-voter {member_id} {address}"
 
 
 def replace_member_commands(old_id: str, new_id: str, address: str = ADDRESS_PLACEHOLDER) -> str:
     """Return the commands that replace a member whose directory or id has changed."""
-    return f"{RAFT} remove-server {old_id}; then {add_voter_command(new_id, address)}"
+    return f"{COMMAND} remove-server {old_id}; then {add_voter_command(new_id, address)}"
 
 
 def issue_certificate_step(member_id: str) -> str:
@@ -91,41 +91,41 @@ def unreachable_member_alert(
     *,
     reachable_from: Sequence[str],
     is_clone_running: bool,
-    known_step: str = "",
+    specific_advice: str = "",
 ) -> AlertText:
     """Return the alert for a member that does not respond to the leader.
 
     ``reason`` is the network error, if any. ``reachable_from`` lists the members that do reach it.
-    ``known_step`` is the next step for the connection failure seen at its address, if any.
+    ``specific_advice`` is the next step for the connection failure seen at its address, if any.
     """
-    step = (
+    next_step = (
         f"start {member_id}, or fix the network between it and {leader}; only if it is "
-        f"permanently lost, run {RAFT} remove-server {member_id}"
+        f"permanently lost, run {COMMAND} remove-server {member_id}"
     )
-    if known_step:
+    if specific_advice:
         # The specific advice may be wrong, so append the general advice. For example, a connection
         # that is accepted and then closed may only mean a proxy whose backend is down.
-        step = f"{known_step}; otherwise {step}"
+        next_step = f"{specific_advice}; otherwise {next_step}"
     if reachable_from:
-        step = (
+        next_step = (
             f"fix the network between {member_id} and {leader}; {member_id} is running and "
             f"still connected to {_join_truncated(reachable_from, ', ')}"
         )
     if is_clone_running:
-        step = (
+        next_step = (
             f"the running process is a clone of {member_id}, started from a copy of its state "
             f"directory; stop it, and start {member_id} on its original state directory"
         )
-    sentence = f"{member_id} at {address} is not responding to the leader"
-    return AlertText("warning", f"{sentence} ({reason})" if reason else sentence, step)
+    message = f"{member_id} at {address} is not responding to the leader"
+    return AlertText("warning", f"{message} ({reason})" if reason else message, next_step)
 
 
 def no_leader_alert(
-    me: str,
+    node: str,
     reachable_count: int,
-    voters: int,
-    needed: int,
-    missing: Collection[str],
+    total: int,
+    quorum: int,
+    down_ids: Collection[str],
     *,
     causes: Sequence[str] = (),
     replaced_ids: Collection[str] = (),
@@ -133,37 +133,37 @@ def no_leader_alert(
 ) -> AlertText:
     """Return the alert for a member that knows of no leader.
 
-    ``reachable_count`` counts the reachable voters, including this member. ``missing`` lists the
+    ``reachable_count`` counts the reachable voters, including this member. ``down_ids`` lists the
     other voters, and ``causes`` says why they are not connected. ``replaced_ids`` lists those whose
     address now has a different member or directory, so that starting them would not help.
     ``is_wan`` is whether this member uses the "wan" timing profile.
     """
     # The missing voters may have a leader of their own, which goes on updating DNS.
-    effect = "it cannot update DNS" if missing and voters > needed else "DNS updates have stopped"
-    count, quorum_text = f"{reachable_count} of {voters} voters", f"reachable (quorum {needed})"
+    effect = "it cannot update DNS" if down_ids and total > quorum else "DNS updates have stopped"
+    count, quorum_text = f"{reachable_count} of {total} voters", f"reachable (quorum {quorum})"
     verb = "is" if reachable_count == 1 else "are"
-    headline = f"{me} cannot find a leader, so {effect}. Only {count} {verb} {quorum_text}"
-    if reachable_count >= needed:
-        headline = f"{me} cannot find a leader although {count} {verb} {quorum_text}, so {effect}"
-    sentence = "; ".join([headline, *causes[:LISTED_MAX]])
-    if reachable_count < needed:
-        intact = [member_id for member_id in missing if member_id not in replaced_ids]
-        more = needed - reachable_count
-        them = "it" if len(intact) == 1 else "them"
-        step = f"start {_format_choice(intact, more)}, or fix the network between {them} and {me}"
-        if len(intact) < more:
+    headline = f"{node} cannot find a leader, so {effect}. Only {count} {verb} {quorum_text}"
+    if reachable_count >= quorum:
+        headline = f"{node} cannot find a leader although {count} {verb} {quorum_text}, so {effect}"
+    message = "; ".join([headline, *causes[:LISTED_MAX]])
+    if reachable_count < quorum:
+        peers = [member_id for member_id in down_ids if member_id not in replaced_ids]
+        gap = quorum - reachable_count
+        them = "it" if len(peers) == 1 else "them"
+        step = f"start {_format_choice(peers, gap)}, or fix the network between {them} and {node}"
+        if len(peers) < gap:
             directory_text = (
-                "its original state directory" if more == 1 else "their original state directories"
+                "its original state directory" if gap == 1 else "their original state directories"
             )
-            step = f"start {_format_choice(list(missing), more)} with {directory_text}"
-        too_many = voters - needed + 1
+            step = f"start {_format_choice(list(down_ids), gap)} with {directory_text}"
+        loss_count = total - quorum + 1
         step += (
-            f"; only if {too_many} voter{'s are' if too_many > 1 else ' is'} permanently lost, "
+            f"; only if {loss_count} voter{'s are' if loss_count > 1 else ' is'} permanently lost, "
             "see dnslb raft recover --help"
         )
-    elif missing:
+    elif down_ids:
         step = (
-            f"fix the network between {me} and {_format_choice(list(missing), 1)}, which may be "
+            f"fix the network between {node} and {_format_choice(list(down_ids), 1)}, which may be "
             "the leader"
         )
     else:
@@ -171,7 +171,7 @@ def no_leader_alert(
             "wait for the election to finish. If no leader is elected, the disks or the "
             f"network are too slow: {_slow_cluster_step(is_wan)}"
         )
-    return AlertText("critical", sentence, step)
+    return AlertText("critical", message, step)
 
 
 def unstable_lease_alert(leader: str, lease_s: float, *, is_wan: bool) -> AlertText:
@@ -201,56 +201,56 @@ def _slow_cluster_step(is_wan: bool) -> str:
 
 
 def no_failure_tolerance_alert(
-    needed: Sequence[str],
-    voters: int,
-    majority: int,
+    key_voters: Sequence[str],
+    n_voters: int,
+    quorum: int,
     broken_links: Collection[frozenset[str]],
     rejected_ids: Sequence[str] = (),
 ) -> AlertText:
     """Return the alert for a cluster that could not survive the failure of certain voters.
 
-    ``needed`` lists the voters without which no leader could be elected. ``broken_links`` holds
+    ``key_voters`` lists the voters without which no leader could be elected. ``broken_links`` holds
     the pairs of voters that are not connected. ``rejected_ids`` lists the voters that are running
     but cannot connect, each of which has its own alert.
     """
-    step = "start any member that is down, or fix the network between them; see dnslbctl members"
+    advice = "start any member that is down, or fix the network between them; see dnslbctl members"
     if rejected_ids:
-        step = f"resolve the raft-refused alert for {join_words(rejected_ids)}"
+        advice = f"resolve the raft-refused alert for {join_words(rejected_ids)}"
     return AlertText(
         "warning",
         f"failure tolerance 0: {_join_truncated(_describe_disconnections(broken_links), '; ')}. "
-        f"If {' or '.join(needed)} fails, the cluster loses its quorum ({majority} of {voters} "
+        f"If {' or '.join(key_voters)} fails, the cluster loses its quorum ({quorum} of {n_voters} "
         "voters) and DNS updates stop",
-        step,
+        advice,
     )
 
 
 def _describe_disconnections(pairs: Collection[frozenset[str]]) -> list[str]:
     """Describe the disconnected pairs by voter, starting with the most isolated voter."""
-    texts, left = [], list(pairs)
-    while left:
-        [(member_id, _)] = Counter(sorted(name for pair in left for name in pair)).most_common(1)
-        peers = sorted(name for pair in left if member_id in pair for name in pair - {member_id})
+    texts, links = [], list(pairs)
+    while links:
+        [(member_id, _)] = Counter(sorted(name for pair in links for name in pair)).most_common(1)
+        peers = sorted(name for pair in links if member_id in pair for name in pair - {member_id})
         texts.append(f"{member_id} is unreachable from {join_words(peers)}")
-        left = [pair for pair in left if member_id not in pair]
+        links = [pair for pair in links if member_id not in pair]
     return texts
 
 
 def bootstrap_unreachable_alert(
-    local_id: str, missing_ids: Collection[str], causes: Sequence[str], known_step: str = ""
+    local_id: str, missing_ids: Collection[str], causes: Sequence[str], custom_advice: str = ""
 ) -> AlertText:
     """Return the alert for a bootstrap that is waiting to reach other initial members.
 
-    ``missing_ids`` lists them, and ``causes`` says why they were not reached. ``known_step``
+    ``missing_ids`` lists them, and ``causes`` says why they were not reached. ``custom_advice``
     replaces the general advice if one of those failures has a known fix.
     """
     names = join_words(sorted(missing_ids))
-    sentence = f"bootstrap is waiting for {names}, so DNS is not updated yet"
-    subject, their = ("it is", "its Raft address")
+    message = f"bootstrap is waiting for {names}, so DNS is not updated yet"
+    subject, addrs = ("it is", "its Raft address")
     if len(missing_ids) > 1:
-        subject, their = ("they are", "their Raft addresses")
-    step = f"start dnslb on {names}; if {subject} running, check that {local_id} can reach {their}"
-    return AlertText("info", f"{sentence}: {'; '.join(causes[:LISTED_MAX])}", known_step or step)
+        subject, addrs = ("they are", "their Raft addresses")
+    step = f"start dnslb on {names}; if {subject} running, check that {local_id} can reach {addrs}"
+    return AlertText("info", f"{message}: {'; '.join(causes[:LISTED_MAX])}", custom_advice or step)
 
 
 def missed_bootstrap_alert(local_id: str, address: str, peer: str, cluster_id: str) -> AlertText:
@@ -266,7 +266,7 @@ def missed_bootstrap_alert(local_id: str, address: str, peer: str, cluster_id: s
 
 def bootstrap_incomplete_alert(nonvoters: Sequence[str]) -> AlertText:
     """Return the alert for a bootstrap in which some initial members are not voters yet."""
-    names, command = join_words(nonvoters), f"{RAFT} remove-server {nonvoters[0]}"
+    names, command = join_words(nonvoters), f"{COMMAND} remove-server {nonvoters[0]}"
     return AlertText(
         "info",
         f"bootstrap is waiting for {names} to catch up with the leader, so DNS is not updated yet",

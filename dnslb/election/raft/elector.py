@@ -50,7 +50,7 @@ class RaftElector:
     def __init__(
         self,
         node: RaftNode,
-        workers: DnsWriters,
+        dns_writers: DnsWriters,
         *,
         owner_id: str,
         nonce: str,
@@ -59,11 +59,11 @@ class RaftElector:
     ) -> None:
         self.rank_successors = rank_successors
         self._node = node
-        self._workers = workers
+        self._dns_writers = dns_writers
         self._owner_id = owner_id
         self._nonce = nonce
-        self._note = record_event
-        self._publish: PublishLease | None = None
+        self._log = record_event
+        self._publish_lease: PublishLease | None = None
         self._published_lease: Lease | None = None
         self._lease_loss_times: deque[float] = deque(maxlen=UNSTABLE_LOSSES)
         self._no_lease_since_mono = math.inf
@@ -76,7 +76,7 @@ class RaftElector:
         self._resignation_backoff = ResignationBackoff()
         self._sleep_scope = trio.CancelScope()
         self._transfer_lock = trio.Lock()
-        self.interruptions = 0
+        self.interruption_count = 0
         """How often the lease was lost, or a leadership transfer was begun."""
         self.designated_term = -1
         """The last term for which an operator named this member as the leader."""
@@ -93,14 +93,14 @@ class RaftElector:
 
     def after_event(self) -> None:
         """Publish the lease to the daemon if it has changed."""
-        lease = self._lease()
-        if self._publish is not None and lease != self._published_lease:
+        lease = self._refresh_lease()
+        if self._publish_lease is not None and lease != self._published_lease:
             is_planned = self._transfer_lock.locked()
             if lease is None and not is_planned and self._is_leader_in(self._member.term):
                 self._lease_loss_times.append(self._node.clock.now().mono)
-            self.interruptions += lease is None
+            self.interruption_count += lease is None
             self._published_lease = lease
-            self._publish(lease)
+            self._publish_lease(lease)
         if self._resigned_term >= 0 and self._member.term != self._resigned_term:
             self._resigned_term, self._step_down_at = -1, math.inf
         if lease is not None or self._member.role != "leader" or self._resigned_term >= 0:
@@ -116,7 +116,7 @@ class RaftElector:
             is_frequent or now - self._no_lease_since_mono > NO_LEASE_S_MAX
         )
 
-    def _lease(self) -> Lease | None:
+    def _refresh_lease(self) -> Lease | None:
         """Return the current lease, and schedule a wake-up for when it starts or expires."""
         member = self._member
         interval = member.lease()
@@ -125,14 +125,14 @@ class RaftElector:
         if interval is not None and member.term != self._resigned_term:
             now = self._node.clock.now()
             if interval.contains(now.boot):
-                lease = Lease(member.id, self._token(member), interval.ends_at)
+                lease = Lease(member.id, self._fencing_token(member), interval.ends_at)
                 due_mono = now.mono + (interval.ends_at - now.boot)
             elif now.boot < interval.begins_at:
                 due_mono = now.mono + (interval.begins_at - now.boot)
         move_deadline(self._sleep_scope, min(due_mono, self._step_down_at))
         return lease
 
-    def _token(self, member: RaftMember) -> FencingToken:
+    def _fencing_token(self, member: RaftMember) -> FencingToken:
         """Return the fencing token for the current Raft term.
 
         The token stays the same throughout a term. If the cluster's epoch changes during the term,
@@ -145,7 +145,7 @@ class RaftElector:
         return self._last_token
 
     async def run(self, publish_lease: PublishLease) -> None:
-        self._publish = publish_lease
+        self._publish_lease = publish_lease
         while True:
             self._sleep_scope = trio.CancelScope()
             self.after_event()
@@ -155,7 +155,7 @@ class RaftElector:
                 self._step_down_at = math.inf
                 self._node.step_down()
 
-    async def wait_lease(self) -> None:
+    async def wait_for_lease(self) -> None:
         """Wait until this leader has a lease, or clearly will not get one soon."""
         await trio.lowlevel.checkpoint()
         with trio.move_on_after(LEASE_WAIT_S_MAX):
@@ -173,10 +173,10 @@ class RaftElector:
         member, now = self._member, self._node.clock.now()
         if member.role != "leader" or self._resigned_term == member.term:
             return
-        pause_s, text = self._resignation_backoff.add(reason, now.mono)
+        pause_s, text = self._resignation_backoff.record_resignation(reason, now.mono)
         # Until the backoff ends, this member stays the leader, but without a lease.
         self._resigned_term, self._step_down_at = member.term, now.mono + pause_s
-        self._note("resigned", text, term=member.term)
+        self._log("resigned", text, term=member.term)
         self.after_event()
 
     async def confirm_leadership(self, since_boot: float) -> str | None:
@@ -209,13 +209,13 @@ class RaftElector:
         """
         targets = await self.rank_successors() if target is None else [target]
         async with self._transfer_lock:
-            self.interruptions += 1
+            self.interruption_count += 1
             return await self._hand_over(targets)
 
     async def hand_over_with_reason(self, target: str | None, reason: str) -> None:
         """Transfer the leadership as `hand_over` does, and log the transfer with its reason."""
         successor, term = await self.hand_over(target)
-        self._note("transfer", f"leadership transferred to {successor} (term {term}): {reason}")
+        self._log("transfer", f"leadership transferred to {successor} (term {term}): {reason}")
 
     async def _hand_over(self, targets: Sequence[str]) -> tuple[str, int]:
         member, timings = self._member, self._member.settings.timings
@@ -226,13 +226,13 @@ class RaftElector:
         term, lease = member.term, self._published_lease
         try:
             if lease is not None:
-                await self._workers.quiesce(lease.token)
+                await self._dns_writers.quiesce(lease.token)
             successor = await self._start_transfer(targets, term)
         except BaseException:
             if self._is_leader_in(term):
                 member.transfer.freeze_reason = None
             if lease is not None:
-                self._workers.resume(lease.token)
+                self._dns_writers.resume(lease.token)
             raise
         with trio.move_on_after(2 * timings.election_s_max):
             while member.leader in (None, member.id) or member.term == term:
@@ -252,8 +252,8 @@ class RaftElector:
         writes before the successor is sent the `TimeoutNow` message.
         """
         member = self._member
-        began_mono = self._node.clock.now().mono
-        deadline = began_mono + CATCH_UP_TIMEOUT_S
+        start_mono = self._node.clock.now().mono
+        deadline = start_mono + CATCH_UP_TIMEOUT_S
         while True:
             if not self._is_leader_in(term):
                 raise CommandRefused(
@@ -262,22 +262,22 @@ class RaftElector:
                 )
             member.transfer.freeze_reason = "A leadership transfer is in progress; try again."
             now = self._node.clock.now().mono
-            tried = targets[:1] if now < began_mono + PREFERRED_WAIT_S else targets
-            up_to_date = (peer for peer in tried if member.match_of(peer) == member.log.last)
+            peers = targets[:1] if now < start_mono + PREFERRED_WAIT_S else targets
+            up_to_date = (peer for peer in peers if member.match_of(peer) == member.log.last)
             try:
-                return self._node.transfer_leadership(next(up_to_date, tried[0] if tried else None))
+                return self._node.transfer_leadership(next(up_to_date, peers[0] if peers else None))
             except CommandRefused:
                 if now >= deadline:
                     raise
                 # A member that has disconnected keeps its log position, so do not choose it again.
-                targets = [one for one in targets if one in self._node.transport.peers] or targets
+                targets = [t for t in targets if t in self._node.transport.peers] or targets
             with trio.move_on_at(deadline):
                 await self._node.wait_event()
 
     def _is_leader_in(self, term: int) -> bool:
         return self._member.role == "leader" and self._member.term == term
 
-    async def leave(self) -> None:
+    async def hand_over_before_shutdown(self) -> None:
         """Transfer the leadership before shutdown, within about a second, or else step down."""
         member = self._member
         connected_voters = member.configuration.voters & self._node.transport.peers
@@ -287,6 +287,6 @@ class RaftElector:
                     await self.hand_over_with_reason(None, "this member is shutting down")
                     return
                 except CommandRefused as error:
-                    self._note("transfer", f"shutting down without a leadership transfer: {error}")
+                    self._log("transfer", f"shutting down without a leadership transfer: {error}")
         if member.role == "leader":
             self._node.step_down()

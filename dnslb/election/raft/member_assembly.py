@@ -29,12 +29,12 @@ from dnslb.election.raft.network.handshake import ConnectionFailure
 from dnslb.election.raft.network.transport import Dial, VerifyPeer
 from dnslb.election.raft.node import RaftNode
 from dnslb.election.raft.peers.command_routing import STAMP_PATH, CommandRouter
-from dnslb.election.raft.peers.forwarding import LeaderForwarding
+from dnslb.election.raft.peers.forwarding import RequestForwarder
 from dnslb.election.raft.peers.peer_clocks import CLOCK
 from dnslb.election.raft.peers.peer_queries import (
     LOCAL_QUERY_PATHS,
     NAMED_LEADER_PATH,
-    PROBE,
+    PROBE_PATH,
     REVISION,
     OwnAlerts,
     Parts,
@@ -81,7 +81,7 @@ class MemberOptions:
     owner_id: str
     directory: Path
     """This member's own state directory."""
-    profile: str
+    timing_profile: str
     bootstrap: bool
     """Whether to bootstrap a new cluster, unless the directory has ever belonged to one."""
     initial_members: Mapping[str, str] = field(default_factory=dict)
@@ -90,7 +90,7 @@ class MemberOptions:
     """Whether to only report what the state directory contains, without ever voting or becoming the
     leader.
     """
-    moved: Mapping[str, str] = field(default_factory=dict)
+    moves: Mapping[str, str] = field(default_factory=dict)
     """Maps the old addresses of members that have moved to their new addresses."""
 
 
@@ -101,26 +101,26 @@ class _MemberStorage:
     """
 
     def __init__(
-        self, options: MemberOptions, clock: Clock, note: EventRecorder, resources: ExitStack
+        self, options: MemberOptions, clock: Clock, log_event: EventRecorder, resources: ExitStack
     ) -> None:
         self.directory = resources.enter_context(closing(StateDirectory(options.directory)))
         self.database = SqliteStore(options.directory)
         self.log = log = resources.enter_context(closing(RaftLog(self.database)))
         self.sibling = _find_stopped_sibling(options, log)
         if options.bootstrap and self.sibling:
-            note("notice", self.sibling.why_not_bootstrapped(options.me.id))
+            log_event("notice", self.sibling.bootstrap_refusal_reason(options.me.id))
         elif options.bootstrap:
-            _bootstrap(options, log, clock, note)
+            _bootstrap(options, log, clock, log_event)
         # The nonce is random, so that a clone of the whole cluster gets different fencing tokens.
         self.nonce = secrets.token_hex(8)
         log.begin_run(self.nonce)
-        self.began_at_term = log.hard_state.term
+        self.startup_term = log.hard_state.term
 
 
 class RaftElection:
     """A complete Raft member. Implements `dnslb.ports.Cluster`.
 
-    Its attributes ``store``, ``elector`` and ``source`` implement the daemon's other ports;
+    Its attributes ``store``, ``elector`` and ``report_relay`` implement the daemon's other ports;
     ``router`` runs operator commands, and ``forwarding`` queries the other members.
     ``own_alerts`` takes alerts about this member's own files, which the other members also show.
     Raises `LocalError` if the state directory or its contents are unusable.
@@ -152,7 +152,7 @@ class RaftElection:
             self.store = RaftStateStore(node, machine, storage.nonce)
             self.elector = elector = RaftElector(
                 node,
-                daemon.workers,
+                daemon.dns_writers,
                 owner_id=options.owner_id,
                 nonce=storage.nonce,
                 record_event=record_event,
@@ -165,10 +165,10 @@ class RaftElection:
             self.guarded_elector = DirectoryGuardedElector(elector, self.watch)
 
             # Requests and reports between members.
-            self.forwarding = forwarding = LeaderForwarding(node, self, record_event)
-            self.successors = RaftSuccessors(node, forwarding, elector, daemon.probe)
+            self.forwarding = forwarding = RequestForwarder(node, self, record_event)
+            self.successors = RaftSuccessors(node, forwarding, elector, daemon.probe_providers)
             self.router = CommandRouter(node, machine, elector, forwarding, self._perform_durably)
-            self.source = ReportRelay(clock, forwarding.send)
+            self.report_relay = ReportRelay(clock, forwarding.send)
 
             # Membership and status.
             self._membership = membership = MembershipChanges(node)
@@ -177,7 +177,7 @@ class RaftElection:
             )
             self._removals = removals = RemovalNotices(node, record_event, forwarding.send)
             self._commands = RaftCommands(
-                node, elector, membership, forwarding, removals, record_event, daemon.stop
+                node, elector, membership, forwarding, removals, record_event, daemon.request_stop
             )
             self.status = ClusterStatus(
                 local_member,
@@ -194,7 +194,7 @@ class RaftElection:
             if options.dry_run:
                 # Apply the committed entries. No election is due yet, so this sends no messages.
                 node.member.tick(clock.now())
-            self._committed = node.member.committed_configuration
+            self._raft_config = node.member.committed_configuration
             self._resources = resources.pop_all()
 
     def _make_node(
@@ -205,32 +205,32 @@ class RaftElection:
         dial: Dial,
         verify_peer: VerifyPeer,
     ) -> RaftNode:
-        me, timings = options.me, TIMING_PROFILES[options.profile]
+        info, timings = options.me, TIMING_PROFILES[options.timing_profile]
         settings = RaftSettings(timings, COMMAND_VERSION, compacts_in_background=True)
-        member = RaftMember(me.id, self._storage.log, self.machine, settings, rng, clock.now())
+        member = RaftMember(info.id, self._storage.log, self.machine, settings, rng, clock.now())
         return RaftNode(
             member,
             clock,
             on_change=self._after_event,
             on_refusal=self._on_connection_failure,
-            on_peer_message=self._receive,
+            on_peer_message=self._on_peer_message,
             rng=rng,
             dial=dial,
             verify_peer=verify_peer,
-            address=me.address,
-            moved_addresses=options.moved,
+            address=info.address,
+            moved_addresses=options.moves,
         )
 
     @property
     def voters(self) -> tuple[str, ...]:
         """The voters in the committed configuration, as of the last Raft event."""
-        return tuple(sorted(self._committed.voters))
+        return tuple(sorted(self._raft_config.voters))
 
     async def _rank_successors(self) -> list[str]:
         active_digest = self.machine.state.checkpoint.precedent.digest
         digests = self.status.members.peer_digests()
-        with_active_config = {peer for peer, digest in digests.items() if digest == active_digest}
-        return await rank_successors(self.node, self.status.poller, with_active_config)
+        matching_peers = {peer for peer, digest in digests.items() if digest == active_digest}
+        return await rank_successors(self.node, self.status.poller, matching_peers)
 
     def close(self) -> None:
         """Close the database and unlock the state directory."""
@@ -264,34 +264,34 @@ class RaftElection:
         self.forwarding.after_event()
         if (connected_peers := self.node.transport.peers) != self._connected_peers:
             self._update_connections(connected_peers)
-            self._check_agreement()
-        old_config, self._committed = self._committed, self.node.member.committed_configuration
-        if self._committed is not old_config and self._committed.voters != old_config.voters:
-            self._daemon.voters(self.voters)
-            self._check_agreement()
+            self._report_agreement_change()
+        old_config, self._raft_config = self._raft_config, self.node.member.committed_configuration
+        if self._raft_config is not old_config and self._raft_config.voters != old_config.voters:
+            self._daemon.on_voters_changed(self.voters)
+            self._report_agreement_change()
 
-    def _check_agreement(self) -> None:
-        without_cname = tuple(self.node.members_lacking_version(CNAME_VERSION))
-        agreement = self.status.members.agreed_digest(self.voters), without_cname
+    def _report_agreement_change(self) -> None:
+        members_without_cname = tuple(self.node.members_lacking_version(CNAME_VERSION))
+        agreement = self.status.members.agreed_digest(self.voters), members_without_cname
         if agreement != self._agreed_config:
             self._agreed_config = agreement
-            self._daemon.agreed(*agreement)
+            self._daemon.on_digest(*agreement)
 
     def _update_connections(self, connected_peers: frozenset[str]) -> None:
         old_peers, self._connected_peers = self._connected_peers, connected_peers
         for disconnected_peer in old_peers - connected_peers:
-            self.source.disconnected(disconnected_peer)
-            self.status.liveness.disconnected(disconnected_peer)
-            self.status.poller.disconnected(disconnected_peer)
-            self.forwarding.disconnected(disconnected_peer)
+            self.report_relay.on_disconnected(disconnected_peer)
+            self.status.liveness.on_disconnected(disconnected_peer)
+            self.status.poller.on_disconnected(disconnected_peer)
+            self.forwarding.on_disconnected(disconnected_peer)
         for new_peer in sorted(connected_peers - old_peers):
-            self.status.connected(new_peer)
+            self.status.on_connected(new_peer)
             self.forwarding.send(new_peer, self.status.members.own_software)
-            self.source.connected(new_peer)
+            self.report_relay.on_connected(new_peer)
 
     # ------------------------------------------------------------------ messages of other members
 
-    def _receive(self, peer: str, data: bytes) -> None:
+    def _on_peer_message(self, peer: str, data: bytes) -> None:
         try:
             message = peers.from_bytes(data)
         except InvalidValue as error:
@@ -300,9 +300,9 @@ class RaftElection:
         match message:
             case peers.SoftwareInfoMessage():
                 self.status.members.software[peer] = message
-                self._check_agreement()
+                self._report_agreement_change()
             case peers.MonitorIdsMessage() | peers.RelayedReport():
-                self.source.receive(peer, message)
+                self.report_relay.receive(peer, message)
             case peers.LeaderAlerts() | peers.LeaderAlertsWithFacts():
                 self.status.shared_alerts.receive(peer, message)
             case peers.MemberRemovedMessage():
@@ -320,22 +320,22 @@ class RaftElection:
                 self.forwarding.receive(peer, message)
 
     def _on_connection_failure(self, peer: str, failure: ConnectionFailure) -> None:
-        self.status.failures.record(peer, failure)
+        self.status.connection_failures.record(peer, failure)
         if failure.is_removed:
             self._removals.on_handshake_refused(failure)
 
-    def announce_config_digest(self, digest: str, parts: Callable[[], Parts] = dict) -> None:
+    def announce_config_digest(self, digest: str, get_parts: Callable[[], Parts] = dict) -> None:
         """Set the digest of this member's dnslb configuration, and announce it to the other
         members.
 
-        ``parts`` returns the details that are compared if the digests differ.
+        ``get_parts`` returns the details that are compared if the digests differ.
         """
-        self.status.poller.parts = parts
+        self.status.poller.get_item_digests = get_parts
         if digest != self.status.members.digest:
             self.status.members.digest = digest
             for peer in self.node.transport.peers:
                 self.forwarding.send(peer, self.status.members.own_software)
-            self._check_agreement()
+            self._report_agreement_change()
 
     async def yield_to_other_config(self) -> None:
         """Once this member is the leader, hand over to a member with a different configuration.
@@ -346,13 +346,13 @@ class RaftElection:
         member = self.node.member
         while True:
             await trio.sleep(HANDOVER_RETRY_S)
-            others = self.status.members.voters_with_other_config()
-            if member.role != "leader" or not others:
+            peer_ids = self.status.members.voters_with_other_config()
+            if member.role != "leader" or not peer_ids:
                 continue
-            successors = (peer for peer in await self.elector.rank_successors() if peer in others)
+            successors = (peer for peer in await self.elector.rank_successors() if peer in peer_ids)
             reason = f"the configuration of {member.id} has an error"
             with suppress(CommandRefused):
-                await self.elector.hand_over_with_reason(next(successors, others[0]), reason)
+                await self.elector.hand_over_with_reason(next(successors, peer_ids[0]), reason)
                 return
 
     # ----------------------------------------------------------------------- commands and reads
@@ -397,7 +397,7 @@ class RaftElection:
             return b""
         if path == CLOCK:
             return self.status.clocks.handle_query()
-        if path == PROBE:
+        if path == PROBE_PATH:
             return await self.successors.handle_probe_request(parameters)
         if path in LOCAL_QUERY_PATHS:
             return await self.status.poller.handle_query(path, self.own_alerts)
@@ -416,7 +416,7 @@ class RaftElection:
             raise NoLeader(f"{member.id} cannot find a leader")
         return await self.forwarding.forward_query(member.leader, path, parameters)
 
-    async def snapshot(self) -> Backup:
+    async def take_backup(self) -> Backup:
         """Return the replicated state for a backup. Raises `CommandRefused` if it is empty."""
         return await take_backup(self.node, self.machine, self.execute)
 
@@ -440,8 +440,8 @@ class RaftElection:
         log = self.node.member.log
         if log.configuration.voters != {self.node.member.id}:
             return None
-        changed = log.term_at(log.configuration_index)
-        return max(self._storage.began_at_term, log.entries[0].term if changed is None else changed)
+        term = log.term_at(log.configuration_index)
+        return max(self._storage.startup_term, log.entries[0].term if term is None else term)
 
     async def record_marker(self, zone: str) -> None:
         """Record that the zone's marker holds a token of this cluster. Raises `StoreError`."""
@@ -485,12 +485,12 @@ def _find_stopped_sibling(options: MemberOptions, log: RaftLog) -> StoppedSiblin
     return sibling and StoppedSibling(sibling, would_bootstrap)
 
 
-def _bootstrap(options: MemberOptions, log: RaftLog, clock: Clock, note: EventRecorder) -> None:
+def _bootstrap(options: MemberOptions, log: RaftLog, clock: Clock, emit: EventRecorder) -> None:
     """Bootstrap a new cluster, unless the state directory already belongs to one."""
     me, cluster = options.me, secrets.token_hex(8)
     epoch = next_epoch(clock.now().wall, BOOTSTRAP_EPOCH)
     if bootstrap_cluster(log, member_id=me.id, address=me.address, cluster_id=cluster, epoch=epoch):
-        note("membership", f"{me.id} bootstrapped the cluster {cluster}")
+        emit("membership", f"{me.id} bootstrapped the cluster {cluster}")
     else:
         text = f"--raft-bootstrap is ignored: {options.directory} already belongs to a cluster"
-        note("notice", text)
+        emit("notice", text)

@@ -119,7 +119,7 @@ class RaftNode:
         self._snapshot_wanted = trio.lowlevel.ParkingLot()
         self._sleep_scope = trio.CancelScope()
         self._last_now = clock.now()
-        self._renewal_at = self._last_now.mono + RUN_ID_RENEWAL_S
+        self._next_renewal_mono = self._last_now.mono + RUN_ID_RENEWAL_S
         self._renewed_at_index = member.log.last
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -134,9 +134,9 @@ class RaftNode:
             nursery.start_soon(self._batch_proposals)
             nursery.start_soon(self._compact_log_loop)
             task_status.started()
-            await self._tick()
+            await self._tick_loop()
 
-    async def _tick(self) -> None:
+    async def _tick_loop(self) -> None:
         """Call `RaftMember.tick` at each deadline, which any event may reschedule."""
         while True:
             with self._sleep_scope:
@@ -144,10 +144,10 @@ class RaftNode:
             due_mono, self._sleep_scope = self._sleep_scope.deadline, trio.CancelScope()
             if self.clock.now().mono >= due_mono:
                 self._execute_effects(self.member.tick(self._now()))
-            if self._last_now.mono >= self._renewal_at:
-                self._renewal_at = self._last_now.mono + RUN_ID_RENEWAL_S
+            if self._last_now.mono >= self._next_renewal_mono:
+                self._next_renewal_mono = self._last_now.mono + RUN_ID_RENEWAL_S
                 if self.member.log.last != self._renewed_at_index:
-                    self.renew_run()
+                    self.renew_run_id()
             self._schedule_tick()
 
     async def _compact_log_loop(self) -> None:
@@ -155,16 +155,16 @@ class RaftNode:
         while True:
             while not self._is_snapshot_due:
                 await self._snapshot_wanted.park()
-            draft = self.member.compaction.draft()
-            state = await trio.to_thread.run_sync(draft.encode, abandon_on_cancel=True)
-            self._execute_effects(self.member.compact(draft, state, self._now()))
+            draft = self.member.compaction.draft_snapshot()
+            encoded_state = await trio.to_thread.run_sync(draft.encode, abandon_on_cancel=True)
+            self._execute_effects(self.member.compact(draft, encoded_state, self._now()))
 
     @property
     def _is_snapshot_due(self) -> bool:
         return self.member.settings.compacts_in_background and self.member.compaction.is_due()
 
     def _schedule_tick(self) -> None:
-        due_mono, latest = self.member.deadline() + TICK_DELAY_S, self._last_now.mono + IDLE_S_MAX
+        due_mono, latest = self.member.next_tick() + TICK_DELAY_S, self._last_now.mono + IDLE_S_MAX
         move_deadline(self._sleep_scope, min(due_mono, latest))
 
     def _now(self) -> Now:
@@ -194,18 +194,18 @@ class RaftNode:
         self._schedule_tick()
         self._on_change()
 
-    def renew_run(self) -> None:
+    def renew_run_id(self) -> None:
         """Store a new random run id, and announce it to the peers.
 
         Copies of this member's state directory that were made earlier lack the new id, so peers
         reject a process that is started from such a copy.
         """
-        run = secrets.token_hex(8)
-        self._execute_effects(self.member.begin_run(run, self._now()))
+        run_id = secrets.token_hex(8)
+        self._execute_effects(self.member.begin_run(run_id, self._now()))
         self._renewed_at_index = self.member.log.last
         for peer in self.transport.peers:
             if self.peer_command_version(peer) >= RUN_IDS_SINCE:
-                self.transport.send(peer, RunIdRenewedMessage(run))
+                self.transport.send(peer, RunIdRenewedMessage(run_id))
 
     def _dial_members(self) -> None:
         """Tell the transport to stay connected to every other member of the configuration."""
@@ -277,7 +277,7 @@ class RaftNode:
         proposal = _Proposal(commands)
         self._proposals.append(proposal)
         self._proposals_ready.set()
-        return await self._outcome(proposal)
+        return await self._wait_for_outcome(proposal)
 
     async def _batch_proposals(self) -> None:
         """Batch all proposals from one turn of the event loop into a single Raft event."""
@@ -306,9 +306,9 @@ class RaftNode:
         proposal.ticket, effects = self.member.propose_configuration(configuration, self._now())
         self._proposals_by_ticket[proposal.ticket] = proposal
         self._execute_effects(effects)
-        return await self._outcome(proposal)
+        return await self._wait_for_outcome(proposal)
 
-    async def _outcome(self, proposal: _Proposal) -> ProposalResult:
+    async def _wait_for_outcome(self, proposal: _Proposal) -> ProposalResult:
         try:
             await proposal.done_event.wait()
         finally:
@@ -322,10 +322,10 @@ class RaftNode:
 
     async def verify_leader(self, timeout_s: float) -> bool:
         """Start a heartbeat round, and return whether a quorum confirms this leader in time."""
-        round_, effects = self.member.begin_round(self._now())
+        round_number, effects = self.member.begin_round(self._now())
         self._execute_effects(effects)
         with trio.move_on_after(timeout_s):
-            while (is_confirmed := self.member.is_round_confirmed(round_)) is None:
+            while (is_confirmed := self.member.is_round_confirmed(round_number)) is None:
                 await self.wait_event()
             return is_confirmed
         return False
@@ -352,13 +352,13 @@ class RaftNode:
         """Give up the leadership and become a follower."""
         self._execute_effects(self.member.step_down(self._now()))
 
-    def snapshot(self) -> None:
+    def take_snapshot(self) -> None:
         """Take a snapshot now."""
-        self._execute_effects(self.member.snapshot(self._now()))
+        self._execute_effects(self.member.take_snapshot(self._now()))
 
     def _peer_ids(self) -> list[str]:
-        ids = (server.id for server in self.member.configuration.members)
-        return [member_id for member_id in ids if member_id != self.member.id]
+        member_ids = (server.id for server in self.member.configuration.members)
+        return [member_id for member_id in member_ids if member_id != self.member.id]
 
     def peer_command_version(self, peer: str) -> int:
         """Return the command version that the peer announced in its last handshake."""
@@ -378,7 +378,7 @@ class RaftNode:
             log.hard_state.cluster_id,
             self.member.settings.command_version,
             log.configuration,
-            leads=self.member.role == "leader",
+            is_leader=self.member.role == "leader",
             removed_members=self.removed_members,
         )
 
@@ -392,11 +392,11 @@ class RaftNode:
     def connected(self, peer: str, hello: Hello, run: str) -> None:
         self._versions[peer] = hello.command_version
         accepted_run = AcceptedRun(hello.incarnation, run) if run else None
-        self._execute_effects(self.member.connected(peer, self._now(), run=accepted_run))
+        self._execute_effects(self.member.on_connected(peer, self._now(), run=accepted_run))
 
     def disconnected(self, peer: str) -> None:
         self._last_seen_mono.pop(peer, None)
-        self._execute_effects(self.member.disconnected(peer, self._now()))
+        self._execute_effects(self.member.on_disconnected(peer, self._now()))
 
     def receive(self, peer: str, message: Message) -> None:
         self._last_seen_mono[peer] = self.clock.now().mono
@@ -404,7 +404,7 @@ class RaftNode:
             self._on_peer_message(peer, message.data)
             return
         if isinstance(message, RunIdChallengeMessage):
-            self.renew_run()
+            self.renew_run_id()
             return
         if isinstance(message, RunIdRenewedMessage):
             self._execute_effects(self.member.accept_run(peer, message.run, self._now()))

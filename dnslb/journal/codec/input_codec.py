@@ -164,7 +164,7 @@ _PLAIN_EVENT_TYPES: Mapping[str, type[Any]] = {
     "touched": ZonesPossiblyChanged,
 }
 """The event classes that are stored without conversion, by their name in the journal."""
-_NAMES = {kind: name for name, kind in _PLAIN_EVENT_TYPES.items()}
+_NAME_BY_EVENT_TYPE = {event_type: name for name, event_type in _PLAIN_EVENT_TYPES.items()}
 
 FindPlan = Callable[[str, str], Plan]
 """Looks up one of the controller's plans by zone and plan id."""
@@ -174,7 +174,7 @@ def _to_rows(rrsets: tuple[RRset, ...]) -> RRsetRows:
     return [(*r.key, r.ttl, r.values) for r in rrsets]
 
 
-def _rrsets(rows: RRsetRows) -> tuple[RRset, ...]:
+def _rrsets_from_rows(rows: RRsetRows) -> tuple[RRset, ...]:
     return tuple(RRset(RRsetKey(name, rtype), ttl, values) for name, rtype, ttl, values in rows)
 
 
@@ -236,14 +236,14 @@ def _encode_event(event: Event) -> tuple[str, object]:
         case PublicationChecked(report):
             confirmations = [
                 _StoredPropagation(
-                    expected.key,
-                    expected.plan_id,
-                    expected.applied_mono,
-                    expected.applied_wall,
+                    expected_rrset.key,
+                    expected_rrset.plan_id,
+                    expected_rrset.applied_mono,
+                    expected_rrset.applied_wall,
                     took_s,
-                    _to_rows((expected.rrset,)) if expected.rrset else [],
+                    _to_rows((expected_rrset.rrset,)) if expected_rrset.rrset else [],
                 )
-                for expected, took_s in report.seen
+                for expected_rrset, took_s in report.seen
             ]
             return "sighted", _StoredPropagationCheck(
                 report.zone,
@@ -259,7 +259,7 @@ def _encode_event(event: Event) -> tuple[str, object]:
             # The controller does not use the lease's expiry, and JSON cannot encode infinity.
             return "lease", LeaseChanged(replace(lease, good_until_boot=0.0))
         case _:
-            return _NAMES[type(event)], event
+            return _NAME_BY_EVENT_TYPE[type(event)], event
 
 
 def _decode_event(name: str, raw_json: msgspec.Raw, find_plan: FindPlan) -> ZoneResult | Event:
@@ -270,7 +270,7 @@ def _decode_event(name: str, raw_json: msgspec.Raw, find_plan: FindPlan) -> Zone
         reading = ZoneReading(
             stored_read.zone,
             frozenset(stored_read.names),
-            {rrset.key: rrset for rrset in _rrsets(stored_read.rrsets)},
+            {rrset.key: rrset for rrset in _rrsets_from_rows(stored_read.rrsets)},
             stored_read.cnames,
             hidden=frozenset(stored_read.hidden),
             proxied=frozenset(stored_read.proxied),
@@ -288,7 +288,7 @@ def _decode_event(name: str, raw_json: msgspec.Raw, find_plan: FindPlan) -> Zone
     if name == "written":
         stored_write = msgspec.json.decode(raw_json, type=_StoredWriteResult)
         result = stored_write.failure or WriteReceipt(
-            _rrsets(stored_write.rrsets),
+            _rrsets_from_rows(stored_write.rrsets),
             notices=stored_write.notices,
             proxied=frozenset(stored_write.proxied),
             attributes=dict(stored_write.attributes),
@@ -301,7 +301,7 @@ def _decode_event(name: str, raw_json: msgspec.Raw, find_plan: FindPlan) -> Zone
             ConfirmedRRset(
                 ExpectedRRset(
                     entry.key,
-                    next(iter(_rrsets(entry.rrsets)), None),
+                    next(iter(_rrsets_from_rows(entry.rrsets)), None),
                     entry.plan,
                     entry.applied_mono,
                     entry.applied_wall,
@@ -322,12 +322,12 @@ def _decode_event(name: str, raw_json: msgspec.Raw, find_plan: FindPlan) -> Zone
                 check.not_serving,
             )
         )
-    if (kind := _PLAIN_EVENT_TYPES.get(name)) is None:
+    if (event_type := _PLAIN_EVENT_TYPES.get(name)) is None:
         raise UnreadableLine(
             f"the journal contains an event of type {name!r}, which this dnslb version does "
             "not support"
         )
-    event: Event = msgspec.json.decode(raw_json, type=kind)
+    event: Event = msgspec.json.decode(raw_json, type=event_type)
     if isinstance(event, LeaseChanged) and event.lease is not None:
         return LeaseChanged(replace(event.lease, good_until_boot=math.inf))
     return event
@@ -340,14 +340,14 @@ def _raw(value: object) -> msgspec.Raw:
 _decode_cache: WeakValueDictionary[bytes, Any] = WeakValueDictionary()
 
 
-def _decode_cached(raw_json: msgspec.Raw, kind: type[T]) -> T:
+def _decode_cached(raw_json: msgspec.Raw, value_type: type[T]) -> T:
     """Decode a value, reusing an identical one still in memory; every file repeats the
     configuration.
     """
     digest = hashlib.blake2b(memoryview(raw_json)).digest()
     value: T | None = _decode_cache.get(digest)
     if value is None:
-        value = _decode_cache[digest] = msgspec.json.decode(raw_json, type=kind)
+        value = _decode_cache[digest] = msgspec.json.decode(raw_json, type=value_type)
     return value
 
 
@@ -369,7 +369,7 @@ class EventWriter:
 
     def __init__(self) -> None:
         self._lists: list[MonitorList] = []
-        self._reports: dict[str, Report] = {}
+        self._last_report_by_agent: dict[str, Report] = {}
         self._state = StoredState()
         self._has_active_config = False
         self._last_events: dict[str, tuple[Event, Now]] = {}
@@ -427,14 +427,14 @@ class EventWriter:
                 return age_s + now.mono - loaded_at.mono
         return 0.0
 
-    def lines(self, event: Event, now: Now) -> Iterator[JournalLine]:
+    def encode_event(self, event: Event, now: Now) -> Iterator[JournalLine]:
         """Yield the journal lines for an event, and remember it for `current_state_events`."""
         self.remember(event, now)
         match event:
             case WokeEvent():
                 yield WakeupLine(now)
             case ReportArrived(report):
-                yield from self._report(report, now)
+                yield from self._encode_report(report, now)
             case SettingsChanged(settings):
                 yield SettingsLine(now, _raw(redact_settings(settings)))
             case StateLoaded(state, guard_age_s):
@@ -448,36 +448,36 @@ class EventWriter:
                 name, value = _encode_event(event)
                 yield GenericEventLine(now, name, _raw(value))
 
-    def _report(self, report: Report, now: Now) -> Iterator[JournalLine]:
-        number = next((i for i, entry in enumerate(self._lists) if entry is report.monitors), None)
-        if number is None:
+    def _encode_report(self, report: Report, now: Now) -> Iterator[JournalLine]:
+        list_id = next((i for i, entry in enumerate(self._lists) if entry is report.monitors), None)
+        if list_id is None:
             if len(self._lists) >= _MONITOR_LISTS_MAX:
-                self._lists, self._reports = [], {}
-            number = len(self._lists)
+                self._lists, self._last_report_by_agent = [], {}
+            list_id = len(self._lists)
             self._lists.append(report.monitors)
-            yield MonitorListLine(number, _raw(redact_monitors(report.monitors)))
-        last = self._reports.get(report.agent)
-        self._reports[report.agent] = report
-        votes, changed_votes, known = "", dict[int, str](), dict[int, Reason]()
-        if last is None or last.monitors is not report.monitors:
+            yield MonitorListLine(list_id, _raw(redact_monitors(report.monitors)))
+        prev = self._last_report_by_agent.get(report.agent)
+        self._last_report_by_agent[report.agent] = report
+        votes, changed_votes, baseline = "", dict[int, str](), dict[int, Reason]()
+        if prev is None or prev.monitors is not report.monitors:
             votes = _to_letters(report.votes)
         else:
-            known = dict(last.reasons)
+            baseline = dict(prev.reasons)
             changed_votes = {
-                i: _to_letters(report.votes[i : i + 1]) for i in _changed_vote_indexes(last, report)
+                i: _to_letters(report.votes[i : i + 1]) for i in _changed_vote_indexes(prev, report)
             }
             if len(changed_votes) > _CHANGED_SHARE_MAX * len(report.votes):
                 votes, changed_votes = _to_letters(report.votes), {}
         messages: dict[int, str] = {}
-        if known != report.reasons:
+        if baseline != report.reasons:
             messages = {
-                i: encode_reason(one) for i, one in report.reasons.items() if known.get(i) != one
+                i: encode_reason(r) for i, r in report.reasons.items() if baseline.get(i) != r
             }
-            messages.update(dict.fromkeys(known.keys() - report.reasons.keys(), ""))
+            messages.update(dict.fromkeys(baseline.keys() - report.reasons.keys(), ""))
         yield ReportLine(
             now,
             report.agent,
-            number,
+            list_id,
             (report.arrived_mono, report.arrived_wall),
             votes,
             changed_votes,
@@ -502,17 +502,17 @@ class EventWriter:
         if history and history[-1] in commands:
             commands = commands[commands.index(history[-1]) + 1 :]
         state = replace(state, operator=replace(state.operator, history=commands))
-        known = old_checkpoint.owned
-        owned = {k: rrset for k, rrset in checkpoint.owned.items() if known.get(k) is not rrset}
-        gone = [] if known is checkpoint.owned else sorted(known.keys() - checkpoint.owned.keys())
-        delta = replace(checkpoint, owned=owned)
-        if same := self._has_active_config and checkpoint.precedent is old_checkpoint.precedent:
+        prev = old_checkpoint.owned
+        upserts = {k: rrset for k, rrset in checkpoint.owned.items() if prev.get(k) is not rrset}
+        keys = [] if prev is checkpoint.owned else sorted(prev.keys() - checkpoint.owned.keys())
+        delta = replace(checkpoint, owned=upserts)
+        if is_same := self._has_active_config and checkpoint.precedent is old_checkpoint.precedent:
             delta = replace(delta, precedent=ConfigDigests())
         self._has_active_config = True
         raw_state = msgspec.Raw(
             to_bytes(SavedState(replace(state, checkpoint=delta)), was_stored=True).strip()
         )
-        return StoredStateLine(now, raw_state, gone, not same, ticket, guard_age_s)
+        return StoredStateLine(now, raw_state, keys, not is_same, ticket, guard_age_s)
 
 
 class EventReader:
@@ -524,7 +524,7 @@ class EventReader:
     def __init__(self, find_plan: FindPlan) -> None:
         self._find_plan = find_plan
         self._lists: dict[int, MonitorList] = {}
-        self._reports: dict[str, tuple[int, Report]] = {}
+        self._last_report_by_agent: dict[str, tuple[int, Report]] = {}
         self._settings = Settings()
         self.state = StoredState()
 
@@ -542,11 +542,11 @@ class EventReader:
         Raises `UnreadableLine` if the line is invalid or depends on a missing earlier line.
         """
         try:
-            return self._event(line)
+            return self._decode_line(line)
         except (msgspec.MsgspecError, ValueError, LookupError) as error:
             raise UnreadableLine(f"invalid journal line: {error}") from error
 
-    def _event(self, line: AnyLine) -> Event | None:
+    def _decode_line(self, line: AnyLine) -> Event | None:
         match line:
             case WakeupLine():
                 return WokeEvent()
@@ -557,12 +557,12 @@ class EventReader:
                 is_own = monitors == _raw(own)
                 self._lists[list_index] = own if is_own else _decode_cached(monitors, MonitorList)
             case ReportLine():
-                return ReportArrived(self._report(line))
+                return ReportArrived(self._decode_report(line))
             case SettingsLine(settings=settings):
                 self._settings = _decode_cached(settings, Settings)
                 return SettingsChanged(self._settings)
             case StoredStateLine():
-                self._store(line)
+                self._apply_state_line(line)
                 if line.ticket is None:
                     return StateLoaded(self.state, line.guard_age_s)
                 return Committed(line.ticket, self.state)
@@ -575,9 +575,9 @@ class EventReader:
                 pass
         return None
 
-    def _report(self, line: ReportLine) -> Report:
+    def _decode_report(self, line: ReportLine) -> Report:
         monitors = self._lists[line.monitors]
-        list_index, last_report = self._reports.get(line.agent, (None, None))
+        list_index, last_report = self._last_report_by_agent.get(line.agent, (None, None))
         votes = b""
         reasons: Mapping[int, Reason] = {}
         if last_report is not None and list_index == line.monitors:
@@ -588,15 +588,15 @@ class EventReader:
                 "missing"
             )
         if line.votes:
-            votes = _votes(line.votes)
+            votes = _votes_from_letters(line.votes)
         if line.turned:
             updated_votes = bytearray(votes)
             for index, letter in line.turned.items():
-                updated_votes[index : index + 1] = _votes(letter)
+                updated_votes[index : index + 1] = _votes_from_letters(letter)
             votes = bytes(updated_votes)
         if line.messages:
             delta = {i: decode_reason(text) if text else None for i, text in line.messages.items()}
-            reasons = {i: one for i, one in {**reasons, **delta}.items() if one is not None}
+            reasons = {i: r for i, r in {**reasons, **delta}.items() if r is not None}
         report = Report(
             line.agent,
             monitors,
@@ -611,10 +611,10 @@ class EventReader:
             line.expiring,
             line.cut_off,
         )
-        self._reports[line.agent] = line.monitors, report
+        self._last_report_by_agent[line.agent] = line.monitors, report
         return report
 
-    def _store(self, line: StoredStateLine) -> None:
+    def _apply_state_line(self, line: StoredStateLine) -> None:
         state = from_bytes(bytes(line.state), "a line of the journal").state
         old_checkpoint, delta = self.state.checkpoint, state.checkpoint
         owned_rrsets = dict(old_checkpoint.owned)
@@ -641,5 +641,5 @@ def _to_letters(votes: bytes) -> str:
     return votes.translate(_VOTES_TO_LETTERS).decode("ascii")
 
 
-def _votes(letters: str) -> bytes:
+def _votes_from_letters(letters: str) -> bytes:
     return letters.encode("ascii").translate(_LETTERS_TO_VOTES)

@@ -248,9 +248,9 @@ class AlertLine(NamedTuple):
     part_of: str | None = None
 
     @classmethod
-    def of(cls, alert: StatusAlert) -> AlertLine:
-        severity, kind, subject, since_wall, sentence, step, part_of, _ = alert
-        return cls(severity, kind, subject, since_wall, sentence, step, part_of)
+    def from_alert(cls, alert: StatusAlert) -> AlertLine:
+        severity, kind, subject, since_wall, message, next_step, part_of, _ = alert
+        return cls(severity, kind, subject, since_wall, message, next_step, part_of)
 
     def to_alert(self) -> StatusAlert:
         return StatusAlert(*self, facts=None)
@@ -269,7 +269,7 @@ class CorruptionMarker(JournalLine, tag="damage"):
     why: str
 
 
-Output = (
+OutputLine = (
     LogEntryLine
     | PlanSubmittedLine
     | LoadBalancerLine
@@ -290,7 +290,7 @@ AnyLine = (
     | StoredStateLine
     | GenericEventLine
     | EventBatchLine
-    | Output
+    | OutputLine
 )
 
 _encoder = msgspec.json.Encoder()

@@ -44,12 +44,12 @@ class OutputWriter:
     """Encodes the actions of consecutive controller steps as journal lines."""
 
     def __init__(self) -> None:
-        self._views: Mapping[str, LoadBalancerView] = {}
+        self._last_lb_views: Mapping[str, LoadBalancerView] = {}
         self._endpoint_lines: dict[str, dict[str, EndpointLine]] = {}
-        self._changes: tuple[ChangeView, ...] = ()
+        self._last_changes: tuple[ChangeView, ...] = ()
         self._written_changes: dict[str, ChangeView] = {}
-        self._agents: list[AgentStatusEntry] = []
-        self._alerts: tuple[StatusAlert, ...] = ()
+        self._last_agents: list[AgentStatusEntry] = []
+        self._last_alerts: tuple[StatusAlert, ...] = ()
         self._gate_reason: str | None = None
 
     def lines(self, actions: Iterable[Action]) -> Iterator[JournalLine]:
@@ -60,38 +60,40 @@ class OutputWriter:
                 case ApplyPlan(plan):
                     yield PlanSubmittedLine(plan.zone, plan.id, plan.term)
                 case PublishStatus(status):
-                    yield from self.status(status)
+                    yield from self.encode_status(status)
                 case _:
                     pass
 
-    def status(self, status: Status) -> Iterator[JournalLine]:
-        yield from self._loadbalancers(status.loadbalancers, status.at.wall)
-        if status.changes is not self._changes:
-            self._changes = status.changes
-            yield from self._new_changes(status.changes)
-        agents = [_agent(view) for view in status.agents]
-        if agents != self._agents:
-            self._agents = agents
+    def encode_status(self, status: Status) -> Iterator[JournalLine]:
+        yield from self._encode_lb_updates(status.loadbalancers, status.at.wall)
+        if status.changes is not self._last_changes:
+            self._last_changes = status.changes
+            yield from self._encode_change_updates(status.changes)
+        agents = [_to_agent_entry(view) for view in status.agents]
+        if agents != self._last_agents:
+            self._last_agents = agents
             yield AgentsLine(agents)
-        if status.attention is not self._alerts or status.gate != self._gate_reason:
-            self._alerts, self._gate_reason = status.attention, status.gate
-            yield AlertListLine([AlertLine.of(alert) for alert in status.attention], status.gate)
+        if status.attention is not self._last_alerts or status.gate != self._gate_reason:
+            self._last_alerts, self._gate_reason = status.attention, status.gate
+            yield AlertListLine(
+                [AlertLine.from_alert(alert) for alert in status.attention], status.gate
+            )
 
-    def _loadbalancers(
-        self, views: Mapping[str, LoadBalancerView], wall: float
+    def _encode_lb_updates(
+        self, views: Mapping[str, LoadBalancerView], at_wall: float
     ) -> Iterator[JournalLine]:
-        old_views, self._views = self._views, views
+        old_views, self._last_lb_views = self._last_lb_views, views
         if views is old_views:
             return
         updated_views = changed_views(views, old_views)
         retained_count = len(views) - sum(view.name not in old_views for view in updated_views)
         for name in old_views.keys() - views.keys() if retained_count < len(old_views) else ():
             del self._endpoint_lines[name]
-            yield LoadBalancerRemovedLine(wall, name)
+            yield LoadBalancerRemovedLine(at_wall, name)
         for view in updated_views:
-            yield self._loadbalancer_line(view, wall)
+            yield self._loadbalancer_line(view, at_wall)
 
-    def _loadbalancer_line(self, view: LoadBalancerView, wall: float) -> LoadBalancerLine:
+    def _loadbalancer_line(self, view: LoadBalancerView, at_wall: float) -> LoadBalancerLine:
         old_lines = self._endpoint_lines.get(view.name, {})
         new_lines = {
             endpoint_view.endpoint.id: EndpointLine(
@@ -108,7 +110,7 @@ class OutputWriter:
         }
         self._endpoint_lines[view.name] = new_lines
         return LoadBalancerLine(
-            wall,
+            at_wall,
             view.name,
             view.zone,
             view.state,
@@ -119,11 +121,11 @@ class OutputWriter:
             view.sentence,
             view.frozen,
             view.total,
-            [line for id_, line in new_lines.items() if old_lines.get(id_) != line],
-            [id_ for id_ in old_lines if id_ not in new_lines],
+            [line for endpoint_id, line in new_lines.items() if old_lines.get(endpoint_id) != line],
+            [endpoint_id for endpoint_id in old_lines if endpoint_id not in new_lines],
         )
 
-    def _new_changes(self, changes: tuple[ChangeView, ...]) -> Iterator[JournalLine]:
+    def _encode_change_updates(self, changes: tuple[ChangeView, ...]) -> Iterator[JournalLine]:
         """Yield a line for each DNS change that is new, updated or superseded.
 
         Only the newest entry for a change id is used; older entries with that id are finished.
@@ -131,14 +133,14 @@ class OutputWriter:
         by_id: dict[str, ChangeView] = {}
         for change in reversed(changes):
             by_id[change.id] = change
-        for id_, change in self._written_changes.items():
-            if id_ not in by_id and change.state in OPEN_STATES:
+        for change_id, change in self._written_changes.items():
+            if change_id not in by_id and change.state in OPEN_STATES:
                 yield DnsChangeLine(replace(change, state="superseded"))
-        for id_, change in by_id.items():
-            if self._written_changes.get(id_) != change:
+        for change_id, change in by_id.items():
+            if self._written_changes.get(change_id) != change:
                 yield DnsChangeLine(change)
         self._written_changes = by_id
 
 
-def _agent(view: AgentView) -> AgentStatusEntry:
+def _to_agent_entry(view: AgentView) -> AgentStatusEntry:
     return AgentStatusEntry(view.name, view.fresh, view.suspect, view.healthy, view.sentence)

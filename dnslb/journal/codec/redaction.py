@@ -15,7 +15,9 @@ def redact_settings(settings: Settings) -> Settings:
     """Return the settings without secrets, or the same object if they cannot contain any."""
     lbs = (*settings.loadbalancers, *settings.templates)
     if not any(
-        _may_have_secrets(entry.monitor) for lb in lbs for entry in (*lb.endpoints, *lb.configured)
+        _may_have_secrets(entry.monitor)
+        for lb in lbs
+        for entry in (*lb.endpoints, *lb.configured_endpoints)
     ):
         return settings
     tables = (
@@ -38,24 +40,24 @@ def _may_have_secrets(monitor: Monitor) -> bool:
 
 
 def _redact_loadbalancer(lb: LoadBalancer) -> LoadBalancer:
-    sources = tuple(replace(source, patterns=_endpoints(source.patterns)) for source in lb.sources)
+    sources = tuple(replace(source, patterns=_redact_all(source.patterns)) for source in lb.sources)
     auto_checks = AutoCheckSet(
-        _endpoints(lb.visits.servers),
-        _endpoints(lb.visits.checks),
-        _endpoints(lb.visits.asked),
+        _redact_all(lb.visits.servers),
+        _redact_all(lb.visits.checks),
+        _redact_all(lb.visits.asked),
         lb.visits.unseen,
         lb.visits.options_path,
     )
     return replace(
         lb,
-        endpoints=_endpoints(lb.endpoints),
-        found=_endpoints(lb.found),
+        endpoints=_redact_all(lb.endpoints),
+        found=_redact_all(lb.found),
         sources=sources,
         visits=auto_checks,
     )
 
 
-def _endpoints(endpoints: tuple[Endpoint, ...]) -> tuple[Endpoint, ...]:
+def _redact_all(endpoints: tuple[Endpoint, ...]) -> tuple[Endpoint, ...]:
     return tuple(replace(endpoint, monitor=_monitor(endpoint.monitor)) for endpoint in endpoints)
 
 

@@ -18,9 +18,9 @@ class StepEncoder:
     def __init__(self) -> None:
         self._inputs = EventWriter()
         self._output_writer = OutputWriter()
-        self._status: Status | None = None
+        self._last_status: Status | None = None
 
-    def skip(self, event: Event, now: Now, actions: Sequence[Action]) -> None:
+    def track_state(self, event: Event, now: Now, actions: Sequence[Action]) -> None:
         """Track the state after a controller step without producing journal lines for it.
 
         The state is needed for a later call of `snapshot_lines`.
@@ -28,11 +28,11 @@ class StepEncoder:
         self._inputs.remember(event, now)
         for action in actions:
             if isinstance(action, PublishStatus):
-                self._status = action.status
+                self._last_status = action.status
 
-    def lines(self, event: Event, now: Now, actions: Sequence[Action]) -> Iterator[JournalLine]:
-        self.skip(event, now, actions)
-        yield from self._inputs.lines(event, now)
+    def encode(self, event: Event, now: Now, actions: Sequence[Action]) -> Iterator[JournalLine]:
+        self.track_state(event, now, actions)
+        yield from self._inputs.encode_event(event, now)
         yield from self._output_writer.lines(actions)
 
     def snapshot_lines(self) -> Iterator[JournalLine]:
@@ -41,7 +41,7 @@ class StepEncoder:
         """
         old_writer, self._inputs, self._output_writer = self._inputs, EventWriter(), OutputWriter()
         for event, now in old_writer.current_state_events():
-            yield from self._inputs.lines(event, now)
-        if self._status is not None:
-            yield from self._output_writer.status(self._status)
+            yield from self._inputs.encode_event(event, now)
+        if self._last_status is not None:
+            yield from self._output_writer.encode_status(self._last_status)
         yield SnapshotEndLine()

@@ -49,22 +49,22 @@ from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import ChangeView
 from dnslb.model.votes.health import UNKNOWN, Report
 
-_KINDS = ("began", "based", "monitors", "report", "settings", "state", "event", "log")
+_INPUT_LINE_KINDS = ("began", "based", "monitors", "report", "settings", "state", "event", "log")
 
 
 class InactivePeriod(NamedTuple):
     """A wall-clock period in which this instance was not running or had too few agent reports."""
 
-    began_wall: float
-    ended_wall: float
+    start_wall: float
+    end_wall: float
 
 
 class WhatIfResult(NamedTuple):
     """The result of a what-if simulation."""
 
-    simulated: list[SimulatedChange]
+    simulated_changes: list[SimulatedChange]
     """The DNS changes that the simulation made."""
-    real: list[ChangeView]
+    history: list[ChangeView]
     """The DNS changes recorded in the journal, newest first."""
     inactive_periods: list[InactivePeriod]
 
@@ -73,29 +73,29 @@ class WhatIfResult(NamedTuple):
         failover decisions.
         """
         wall = change.applied_wall or change.created_wall
-        return any(period.began_wall < wall < period.ended_wall for period in self.inactive_periods)
+        return any(period.start_wall < wall < period.end_wall for period in self.inactive_periods)
 
 
-def _recorded_indexes(monitors: MonitorList, recorded: MonitorList) -> list[int | None]:
+def _recorded_indexes(monitors: MonitorList, old_checks: MonitorList) -> list[int | None]:
     """Return for each of ``monitors`` the index of the recorded check whose votes it gets, or None.
 
     That is the identical check. If a setting has changed, it is the most similar check of the same
     URL. Virtual hosts share a URL, so it must have the same Host header, or else the same published
     name, or else be the only one.
     """
-    monitors, recorded = redact_monitors(monitors), redact_monitors(recorded)
+    monitors, old_checks = redact_monitors(monitors), redact_monitors(old_checks)
     by_key: defaultdict[object, list[int]] = defaultdict(list)
-    for i, one in enumerate(recorded.monitors):
-        for key in ((one.url, one.host_header), (one.url, recorded.names_of(i)[:1]), one.url):
+    for i, m in enumerate(old_checks.monitors):
+        for key in ((m.url, m.host_header), (m.url, old_checks.names_of(i)[:1]), m.url):
             by_key[key].append(i)
 
     def find_recorded_index(index: int, check: Monitor) -> int | None:
-        if (exact_index := recorded.index_of.get(check)) is not None:
+        if (exact_index := old_checks.index_of.get(check)) is not None:
             return exact_index
         name, url_matches = monitors.names_of(index)[:1], by_key[check.url]
         matches = by_key[check.url, check.host_header] or (by_key[check.url, name] if name else [])
         matches = matches or (url_matches if len(url_matches) == 1 else [])
-        return max(matches, key=lambda i: _similarity(check, recorded.monitors[i]), default=None)
+        return max(matches, key=lambda i: _similarity(check, old_checks.monitors[i]), default=None)
 
     return [find_recorded_index(index, check) for index, check in enumerate(monitors.monitors)]
 
@@ -125,8 +125,8 @@ class VoteMapper:
         if self._report_indexes is None:
             return replace(report, monitors=self.monitors)
         votes = bytes(UNKNOWN if i is None else report.votes[i] for i in self._report_indexes)
-        pairs = ((new, old) for new, old in enumerate(self._report_indexes) if old is not None)
-        reasons = {new: report.reasons[old] for new, old in pairs if old in report.reasons}
+        pairs = ((i, j) for i, j in enumerate(self._report_indexes) if j is not None)
+        reasons = {i: report.reasons[j] for i, j in pairs if j in report.reasons}
         return replace(report, monitors=self.monitors, votes=votes, reasons=reasons)
 
 
@@ -144,18 +144,18 @@ def simulate_what_if(
     run = _WhatIfRun(settings, archive.state_at(since_wall), FailedWrites(files), edits)
     for index, file in enumerate(files):
         in_period = index > 0
-        reader = EventReader(lambda zone, id_: Plan(zone, (), 0))
-        for line in read_lines(file.path, _KINDS, and_last_step=True):
+        reader = EventReader(lambda zone, plan_id: Plan(zone, (), 0))
+        for line in read_lines(file.path, _INPUT_LINE_KINDS, include_last_step=True):
             is_used = not isinstance(line, GenericEventLine) or line.name in ("lease", "stalled")
             event = reader.try_decode(line) if is_used else None
             in_period = in_period or (isinstance(line, InputLine) and line.at.wall > since_wall)
             if in_period:
-                run.add(line, event)
+                run.add_line(line, event)
     return run.finish(real_changes)
 
 
 class _WhatIfRun:
-    """Feeds the journal lines that follow ``start``, and their events, into a simulation.
+    """Feeds the journal lines that follow ``initial_state``, and their events, into a simulation.
 
     Writes fail during the periods in ``failed_writes``, as they really did. ``reverted_edits``
     lists the changes that reverted external edits; those edits are repeated in the simulation.
@@ -164,22 +164,22 @@ class _WhatIfRun:
     def __init__(
         self,
         settings: Settings | None,
-        start: ReconstructedState,
+        initial_state: ReconstructedState,
         failed_writes: FailedWrites,
         reverted_edits: Sequence[ChangeView],
     ) -> None:
-        self._simulation = Simulation(settings, start, failed_writes)
+        self._simulation = Simulation(settings, initial_state, failed_writes)
         self._recoveries = deque(failed_writes.recoveries())
         self._reverted_edits = deque(sorted(reverted_edits, key=lambda edit: edit.created_wall))
         self._vote_mapper = VoteMapper(self._simulation.status.monitors)
-        self._real_state = start.state
-        self._last_now = start.now
+        self._real_state = initial_state.stored_state
+        self._last_now = initial_state.now
         self._needs_restart = self._is_in_snapshot = self._is_behind = False
-        self._has_members = bool(start.settings.digest)
+        self._has_members = bool(initial_state.settings.digest)
         self._inactive_periods: list[InactivePeriod] = []
-        self._inactive_since_wall: float | None = start.now.wall
-        for report in start.fresh_reports:
-            self._deliver_report(with_arrival_time(report, start.now))
+        self._inactive_since_wall: float | None = initial_state.now.wall
+        for report in initial_state.fresh_reports:
+            self._deliver_report(with_arrival_time(report, initial_state.now))
         if self._simulation.is_leader:
             self._inactive_since_wall = None
 
@@ -187,7 +187,7 @@ class _WhatIfRun:
         self._record_inactive_period()
         return WhatIfResult(self._simulation.changes, real_changes, self._inactive_periods)
 
-    def add(self, line: AnyLine, event: Event | None) -> None:
+    def add_line(self, line: AnyLine, event: Event | None) -> None:
         match line:
             case HeaderLine(first=is_first, gap=has_gap):
                 # The decisions made during a gap in the journal are unknown, so treat a gap like a
@@ -210,7 +210,7 @@ class _WhatIfRun:
                     self._last_now = now
                 self._simulation.run_until(now)
                 while self._recoveries and self._recoveries[0][0] <= now.wall:
-                    self._simulation.retry(self._recoveries.popleft()[1])
+                    self._simulation.sync_zone(self._recoveries.popleft()[1])
                 while self._reverted_edits and self._reverted_edits[0].created_wall <= now.wall:
                     self._simulation.repeat_external_edit(self._reverted_edits.popleft())
                 self._deliver_event(event)
@@ -232,7 +232,7 @@ class _WhatIfRun:
             case ReportArrived(report):
                 self._deliver_report(report)
             case LeaseChanged(Lease()) if self._simulation.is_leader:
-                self._simulation.take_over()
+                self._simulation.acquire_lease()
             case LoopStalled():
                 self._simulation.deliver(event)
             case StateLoaded() if self._is_behind:
@@ -242,8 +242,8 @@ class _WhatIfRun:
             case StateLoaded(state) | Committed(_, state):
                 old_state, self._real_state = self._real_state, state
                 is_leader = self._simulation.is_leader
-                others = {} if is_leader else changed_rrsets(old_state.checkpoint, state.checkpoint)
-                self._simulation.adopt_real_state(state, others)
+                rrsets = {} if is_leader else changed_rrsets(old_state.checkpoint, state.checkpoint)
+                self._simulation.adopt_real_state(state, rrsets)
             case _:
                 pass
 

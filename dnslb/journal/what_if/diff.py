@@ -39,7 +39,7 @@ class ChangeComparison(NamedTuple):
         return self.replay_wall - self.real_wall
 
 
-def compare(
+def compare_changes(
     real_changes: Sequence[ChangeView], simulated_changes: Sequence[SimulatedChange]
 ) -> list[ChangeComparison]:
     """Match real (applied) changes with simulated ones, and return all of them in time order.
@@ -48,27 +48,29 @@ def compare(
     """
     by_key: dict[RRsetKey, tuple[list[ChangeComparison], list[ChangeComparison]]] = {}
     for change in real_changes:
-        row = ChangeComparison(
+        comparison = ChangeComparison(
             change.key, change.before, change.after, change.applied_wall, None, change.reason
         )
-        by_key.setdefault(row.key, ([], []))[0].append(row)
+        by_key.setdefault(comparison.key, ([], []))[0].append(comparison)
     for simulated_change in simulated_changes:
-        row = _from_simulated(simulated_change)
-        by_key.setdefault(row.key, ([], []))[1].append(row)
+        comparison = _comparison_from_simulated(simulated_change)
+        by_key.setdefault(comparison.key, ([], []))[1].append(comparison)
     comparisons: list[ChangeComparison] = []
-    for ours, theirs in by_key.values():
-        rows, extras = _pair(sorted(ours, key=_wall), sorted(theirs, key=_wall), _before_and_after)
+    for real_rows, sim_rows in by_key.values():
+        rows, extras = _pair(
+            sorted(real_rows, key=_wall), sorted(sim_rows, key=_wall), _exact_match_key
+        )
         rows, extras = _match_merged_changes(rows, extras)
         # Pair the remaining changes by the addresses that they add and remove, since the two
         # configurations may list different addresses.
-        rows, extras = _pair(rows, extras, _difference)
+        rows, extras = _pair(rows, extras, _address_delta_key)
         comparisons += rows + extras
     return sorted(comparisons, key=_wall)
 
 
 def _pair(
     real_rows: list[ChangeComparison],
-    simulated: list[ChangeComparison],
+    sim_rows: list[ChangeComparison],
     group_key: Callable[[ChangeComparison], _GroupKey],
 ) -> tuple[list[ChangeComparison], list[ChangeComparison]]:
     """Pair the real and simulated changes of one RRset that have the same ``group_key`` key.
@@ -81,17 +83,17 @@ def _pair(
         groups.setdefault(group_key(row), []).append(index)
     pairs = sorted(
         (abs(sim_row.wall - rows[index].wall), sim_index, index)
-        for sim_index, sim_row in enumerate(simulated)
+        for sim_index, sim_row in enumerate(sim_rows)
         for index in _indexes_near_time(rows, groups.get(group_key(sim_row), []), sim_row.wall)
     )
     paired: set[int] = set()
     for _, sim_index, index in pairs:
         if sim_index not in paired and rows[index].replay_wall is None:
-            match = simulated[sim_index]
+            match = sim_rows[sim_index]
             # Use the simulated reason: the real one is unknown if another instance was the leader.
             rows[index] = rows[index]._replace(replay_wall=match.replay_wall, reason=match.reason)
             paired.add(sim_index)
-    return rows, [sim_row for sim_index, sim_row in enumerate(simulated) if sim_index not in paired]
+    return rows, [sim_row for sim_index, sim_row in enumerate(sim_rows) if sim_index not in paired]
 
 
 def _match_merged_changes(
@@ -117,18 +119,18 @@ def _match_merged_changes(
 
 
 def _equivalent_sequence(
-    merged_change: ChangeComparison, parts: Sequence[ChangeComparison]
+    merged_change: ChangeComparison, candidates: Sequence[ChangeComparison]
 ) -> list[ChangeComparison]:
-    """Return consecutive ``parts`` that add up to ``merged_change``, or an empty list."""
+    """Return consecutive ``candidates`` that add up to ``merged_change``, or an empty list."""
     steps: list[ChangeComparison] = []
     addresses = sorted(merged_change.before)
-    for part in parts:
-        if abs(part.wall - merged_change.wall) <= MATCH_WINDOW_S:
-            if sorted(part.before) != addresses:
+    for candidate in candidates:
+        if abs(candidate.wall - merged_change.wall) <= MATCH_WINDOW_S:
+            if sorted(candidate.before) != addresses:
                 steps, addresses = [], sorted(merged_change.before)
-            if sorted(part.before) == addresses:
-                steps.append(part)
-                addresses = sorted(part.after)
+            if sorted(candidate.before) == addresses:
+                steps.append(candidate)
+                addresses = sorted(candidate.after)
                 if addresses == sorted(merged_change.after):
                     return steps
     return []
@@ -147,17 +149,17 @@ def _indexes_near_time(
     return indexes[start:end]
 
 
-def _from_simulated(made: SimulatedChange) -> ChangeComparison:
-    change = made.change
+def _comparison_from_simulated(entry: SimulatedChange) -> ChangeComparison:
+    change = entry.change
     old_values = change.before.values if change.before else ()
     new_values = change.after.values if change.after else ()
-    return ChangeComparison(change.key, old_values, new_values, None, made.wall, change.reason)
+    return ChangeComparison(change.key, old_values, new_values, None, entry.wall, change.reason)
 
 
-def _before_and_after(row: ChangeComparison) -> _GroupKey:
+def _exact_match_key(row: ChangeComparison) -> _GroupKey:
     return tuple(sorted(row.before)), tuple(sorted(row.after))
 
 
-def _difference(row: ChangeComparison) -> _GroupKey:
+def _address_delta_key(row: ChangeComparison) -> _GroupKey:
     old_values, new_values = {*row.before}, {*row.after}
     return tuple(sorted(old_values - new_values)), tuple(sorted(new_values - old_values))

@@ -27,7 +27,7 @@ WARM_UP_S = 120.0
 OUTAGE_DURATION_S = 600.0
 """How long the simulation runs after the outage begins."""
 REPORT_INTERVAL_S = 10.0
-_AGENT = "agent:"
+_AGENT_PREFIX = "agent:"
 _SIMULATED_REASON = Reason("other", "simulated")
 
 
@@ -49,7 +49,7 @@ class SimulatedOutage:
     """The new alerts, excluding informational ones."""
 
     @property
-    def decided_s(self) -> list[float]:
+    def decision_lags_s(self) -> list[float]:
         """The seconds from the detection of the outage to the decision on each simulated change."""
         return [change.wall - self.began_wall for change in self.changes]
 
@@ -66,35 +66,35 @@ def simulate_outage(
     reports = list(state.fresh_reports)
     simulation = Simulation(state.settings, state)
     _advance(simulation, reports, WARM_UP_S)
-    began_wall = simulation.now.wall
+    start_wall = simulation.now.wall
     status, baseline_count = simulation.status, len(simulation.changes)
-    before = {alert[:3] for alert in status.attention}
+    old_alerts = {alert[:3] for alert in status.attention}
     held_ids = {change.id for change in status.changes if change.state == "held"}
     reports = [
-        _with_down_votes(one, outage.monitors) for one in reports if one.agent not in outage.agents
+        _with_down_votes(r, outage.monitors) for r in reports if r.agent not in outage.agents
     ]
     _advance(simulation, reports, OUTAGE_DURATION_S)
     status = simulation.status
     return SimulatedOutage(
-        began_wall,
+        start_wall,
         estimate_detection_time(outage.monitors.values()) if outage.monitors else None,
         simulation.changes[baseline_count:],
         [c for c in status.changes if c.state == "held" and c.id not in held_ids],
         [
             alert
             for alert in status.attention
-            if alert.severity != "info" and alert.part_of is None and alert[:3] not in before
+            if alert.severity != "info" and alert.part_of is None and alert[:3] not in old_alerts
         ],
     )
 
 
-def _advance(simulation: Simulation, reports: Sequence[Report], seconds: float) -> None:
-    """Advance the simulation by ``seconds`` while the agents keep repeating their reports."""
-    end_time = simulation.now.later(seconds)
+def _advance(simulation: Simulation, reports: Sequence[Report], duration_s: float) -> None:
+    """Advance the simulation by ``duration_s`` while the agents keep repeating their reports."""
+    end_time = simulation.now.advanced_by(duration_s)
     while simulation.now.mono < end_time.mono:
         for report in reports:
             simulation.deliver(ReportArrived(with_arrival_time(report, simulation.now)))
-        simulation.run_until(min(simulation.now.later(REPORT_INTERVAL_S), end_time))
+        simulation.run_until(min(simulation.now.advanced_by(REPORT_INTERVAL_S), end_time))
 
 
 class _FailedSubjects(NamedTuple):
@@ -109,8 +109,8 @@ def _resolve_subjects(state: ReconstructedState, subjects: Sequence[str]) -> _Fa
     endpoints = [endpoint for lb in settings.loadbalancers for endpoint in lb.endpoints]
     failed_subjects = _FailedSubjects(set(), {})
     for subject in subjects:
-        if subject.startswith(_AGENT):
-            agent = subject.removeprefix(_AGENT)
+        if subject.startswith(_AGENT_PREFIX):
+            agent = subject.removeprefix(_AGENT_PREFIX)
             if agent not in settings.agents:
                 raise InvalidValue(f"unknown agent {agent}; {_list_choices(settings.agents)}")
             failed_subjects.agents.add(agent)

@@ -95,21 +95,21 @@ class Simulation:
     def __init__(
         self,
         settings: Settings | None,
-        start: ReconstructedState,
+        state: ReconstructedState,
         failed_writes: FailedWrites | None = None,
     ) -> None:
         self.changes: list[SimulatedChange] = []
         self._failed_writes = failed_writes or FailedWrites(())
         self._term = 0
         self._trial_settings = settings
-        self._real_settings = start.settings
-        self._state = start.state
-        self._guard_wall = start.guard_wall
-        self._zones = {name: zone for name, zone in start.zones.items() if zone is not None}
+        self._real_settings = state.settings
+        self._state = state.stored_state
+        self._guard_wall = state.guard_wall
+        self._zones = {name: zone for name, zone in state.zones_by_lb.items() if zone is not None}
         self._known_zones = {zone: zone for zone in self._zones.values()}
-        self._records = dict(_records(start))
+        self._records = dict(_initial_rrsets(state))
         self._stale_serials: set[str] = set()
-        self.restart(start.now)
+        self.restart(state.now)
 
     def restart(self, now: Now) -> None:
         """Simulate a process start.
@@ -119,22 +119,22 @@ class Simulation:
         self.now = now
         self._controller = Controller()
         self.is_leader = False
-        self._configure()
-        self._load()
+        self._apply_settings()
+        self._load_state()
 
     def configure(self, real: Settings) -> None:
         self._real_settings, old_settings = real, self._settings
         if self._merge_with_real_settings() != old_settings:
-            self._configure()
+            self._apply_settings()
 
     def _merge_with_real_settings(self) -> Settings:
-        real = self._real_settings
-        trial_settings = real if self._trial_settings is None else self._trial_settings
+        base = self._real_settings
+        trial_settings = base if self._trial_settings is None else self._trial_settings
         return replace(
             trial_settings,
-            providers=tuple(map(_simulated, real.providers)) or (ProviderSettings("simulated"),),
-            owner_id=real.owner_id,
-            agents=trial_settings.agents or real.agents,
+            providers=tuple(map(_sim_provider, base.providers)) or (ProviderSettings("simulated"),),
+            owner_id=base.owner_id,
+            agents=trial_settings.agents or base.agents,
             local_agent=None,
             # Disable periodic zone reads. The only external edits come from `repeat_external_edit`,
             # which triggers its own read.
@@ -144,32 +144,32 @@ class Simulation:
             digest="",
         )
 
-    def _configure(self) -> None:
+    def _apply_settings(self) -> None:
         self._settings = self._merge_with_real_settings()
         self.deliver(SettingsChanged(self._settings))
 
-    def _load(self) -> None:
+    def _load_state(self) -> None:
         self.deliver(StateLoaded(self._state, max(0.0, self.now.wall - self._guard_wall)))
 
     def adopt_real_state(
-        self, real: StoredState, others: Mapping[RRsetKey, OwnedRRset | None]
+        self, src: StoredState, changes: Mapping[RRsetKey, OwnedRRset | None]
     ) -> None:
         """Adopt the overrides and discovered endpoints of the real stored state.
 
-        ``others`` holds RRsets that another instance changed. They are applied only while the
+        ``changes`` holds RRsets that another instance changed. They are applied only while the
         simulation is not the leader.
         """
         old_checkpoint = self._state.checkpoint
-        owned = old_checkpoint.owned
-        if others and not self.is_leader:
-            owned = {key: rrset for key, rrset in {**owned, **others}.items() if rrset is not None}
-            for key, one in others.items():
-                self._set_record(key, None if one is None else RRset(key, one.ttl, one.newest))
-        elif (real.operator, real.checkpoint.found) == (self._state.operator, old_checkpoint.found):
+        rrs = old_checkpoint.owned
+        if changes and not self.is_leader:
+            rrs = {key: rrset for key, rrset in {**rrs, **changes}.items() if rrset is not None}
+            for key, rr in changes.items():
+                self._set_record(key, None if rr is None else RRset(key, rr.ttl, rr.newest))
+        elif (src.operator, src.checkpoint.found) == (self._state.operator, old_checkpoint.found):
             return
-        checkpoint = replace(old_checkpoint, owned=owned, found=real.checkpoint.found)
-        self._state = replace(self._state, operator=real.operator, checkpoint=checkpoint)
-        self._load()
+        checkpoint = replace(old_checkpoint, owned=rrs, found=src.checkpoint.found)
+        self._state = replace(self._state, operator=src.operator, checkpoint=checkpoint)
+        self._load_state()
 
     @property
     def status(self) -> Status:
@@ -187,7 +187,7 @@ class Simulation:
             wait_s = max(due_mono - self.now.mono, _STEP_S_MIN)
             if self.now.mono + wait_s > now.mono:
                 break
-            self.now = self.now.later(wait_s)
+            self.now = self.now.advanced_by(wait_s)
             self.deliver(DeadlineReached())
         if now.mono > self.now.mono:
             self.now = now
@@ -196,9 +196,9 @@ class Simulation:
         """Deliver an event to the controller, and then all events that result from it."""
         self._run_until_idle(event)
         if not self.is_leader and self.status.gate is None:
-            self.take_over()
+            self.acquire_lease()
 
-    def take_over(self) -> None:
+    def acquire_lease(self) -> None:
         """Acquire the lease in a new term, continuing from the stored state."""
         self.is_leader = True
         self._term += 1
@@ -240,7 +240,7 @@ class Simulation:
                         self._guard_wall = self.now.wall
                 yield Committed(ticket, self._state)
             case ApplyPlan(plan):
-                yield self._write(plan)
+                yield self._apply_plan(plan)
             case _:
                 pass
 
@@ -266,14 +266,14 @@ class Simulation:
             is_ttl_edit = set(revert.before) == set(revert.after)
             ttl = revert.ttl_before or revert.ttl + is_ttl_edit
             self._set_record(revert.key, RRset(revert.key, ttl, revert.before))
-        self.retry(revert.zone)
+        self.sync_zone(revert.zone)
 
-    def retry(self, zone: str) -> None:
+    def sync_zone(self, zone: str) -> None:
         """Make the controller reread a zone and retry its failed writes immediately."""
         self.deliver(CommandReceived(0, Command("sync", (zone,), "simulated")))
 
-    def _write(self, plan: Plan) -> WriteEnded:
-        failure, applied_wall = self._failed_writes.outcome_of(plan, self.now.wall)
+    def _apply_plan(self, plan: Plan) -> WriteEnded:
+        failure, applied_wall = self._failed_writes.simulate_write(plan, self.now.wall)
         if applied_wall is not None:
             self._stale_serials.discard(plan.zone)
             for change in plan.changes:
@@ -297,7 +297,7 @@ def _pop_event(queue: deque[Event]) -> Event:
     return ZoneResultBatch(tuple(results)) if results else queue.popleft()
 
 
-def _simulated(provider: ProviderSettings) -> ProviderSettings:
+def _sim_provider(provider: ProviderSettings) -> ProviderSettings:
     capabilities = replace(
         provider.capabilities,
         fenced=False,
@@ -309,15 +309,15 @@ def _simulated(provider: ProviderSettings) -> ProviderSettings:
     return replace(provider, capabilities=capabilities)
 
 
-def _records(start: ReconstructedState) -> Iterator[tuple[RRsetKey, RRset]]:
+def _initial_rrsets(initial_state: ReconstructedState) -> Iterator[tuple[RRsetKey, RRset]]:
     """Yield the RRsets that were in DNS at the start of the simulation."""
-    by_name = start.expanded_settings.by_name
-    for name, addresses in start.published_addresses.items():
+    by_name = initial_state.expanded_settings.by_name
+    for name, addresses in initial_state.published_addresses.items():
         for rtype in MANAGED_RTYPES:
             key = RRsetKey(name, rtype)
             values = tuple(sorted(a for a in addresses if rtype_of(a) == rtype))
             if values:
-                owned_rrset = start.state.checkpoint.owned.get(key)
+                owned_rrset = initial_state.stored_state.checkpoint.owned.get(key)
                 lb = by_name.get(name)
                 ttl = owned_rrset.ttl if owned_rrset else lb.policy.ttl if lb else 60
                 yield key, RRset(key, ttl, values)

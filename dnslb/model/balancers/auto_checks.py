@@ -2,7 +2,7 @@
 
 Each server is checked the way a client would use the published name. Agents first run detection
 checks (`detection_checks`) over https and http. From their results, `detect_check` picks one check
-(`AutoCheck`) for the whole name, which is stored. `endpoints_of` expands it into ordinary monitors,
+(`AutoCheck`) for the whole name, which is stored. `expand_check` expands it into ordinary monitors,
 which agents of older releases can run too.
 """
 
@@ -20,7 +20,7 @@ from dnslb.model.checks.check_failure_reason import CAUSE_TEXTS, Cause, Reason, 
 from dnslb.model.checks.http_options import REGEX_PREFIX, HttpOptions
 from dnslb.model.checks.monitor import HTTP_PORTS, Monitor, Protocol, ProxyVersion
 
-NOT_FOUND = 404
+HTTP_NOT_FOUND = 404
 PAGE_S = 10.0
 """Default interval and timeout of a page check. A page is slower and costlier than /healthz."""
 NAMES_MAX = 10
@@ -35,12 +35,12 @@ UP_RANGES = (200, 299, 401, 420, 422, 499)
 
 This value also indicates that ``expect`` was not configured.
 """
-PAGE = (200, 299, 401, 401, 429, 429)
+OK_RANGES = (200, 299, 401, 401, 429, 429)
 """Status code ranges that count as healthy for a name whose servers normally return a page.
 
 403 and 404 then mean that the page is gone. 401 (login required) and 429 (rate limited) do not.
 """
-ANY_RESPONSE = (200, 499, 501, 501)
+ANY_STATUS = (200, 499, 501, 501)
 """Status code ranges that count as healthy for ``options-path``.
 
 A proxy reports a failed application with 502, 503 or 504. 501 only means that OPTIONS is unknown.
@@ -87,7 +87,7 @@ class DetectionResult(NamedTuple):
 
     @property
     def serves_page(self) -> bool:
-        return _is_in_ranges(PAGE, self.status)
+        return _is_in_ranges(OK_RANGES, self.status)
 
     @property
     def is_unverifiable_response(self) -> bool:
@@ -95,8 +95,8 @@ class DetectionResult(NamedTuple):
 
         Browsers support HTTP/2 and may trust other certificates.
         """
-        kind = self.problem and self.problem.kind
-        return kind in _CERTIFICATE_KINDS or kind == "not-http"
+        problem_kind = self.problem and self.problem.kind
+        return problem_kind in _CERTIFICATE_KINDS or problem_kind == "not-http"
 
     def __str__(self) -> str:
         if self.problem:
@@ -155,24 +155,24 @@ def detection_checks(servers: Iterable[Endpoint]) -> tuple[Endpoint, ...]:
     failure.
     """
     return tuple(
-        replace(server, monitor=_page_monitor(server.monitor, protocol, PAGE))
+        replace(server, monitor=_page_monitor(server.monitor, protocol, OK_RANGES))
         for server in servers
         for protocol in _detection_protocols(server.monitor)
     )
 
 
-def _detection_protocols(page: Monitor) -> tuple[Protocol, ...]:
+def _detection_protocols(monitor: Monitor) -> tuple[Protocol, ...]:
     """Return the protocols to try; only https if there are headers, which may hold a password."""
-    return ("https",) if page.http is not None and page.http.headers else _WEB_PROTOCOLS
+    return ("https",) if monitor.http is not None and monitor.http.headers else _WEB_PROTOCOLS
 
 
 def _page_monitor(
-    monitor: Monitor, protocol: Protocol, expect: tuple[int, ...], *, has_site: bool = True
+    monitor: Monitor, protocol: Protocol, status_ranges: tuple[int, ...], *, has_site: bool = True
 ) -> Monitor:
     """Return a copy of ``monitor`` that requests the web page over ``protocol`` (http or https).
 
-    The status codes in ``expect`` count as healthy, unless the operator configured others. If
-    ``has_site`` is true, an HTTP check also fails on the default page of a freshly installed web
+    The status codes in ``status_ranges`` count as healthy, unless the operator configured others.
+    If ``has_site`` is true, an HTTP check also fails on the default page of a freshly installed web
     server.
     """
     options = monitor.http or HttpOptions()
@@ -182,22 +182,22 @@ def _page_monitor(
         monitor,
         protocol=protocol,
         port=HTTP_PORTS[protocol],
-        expect=expect if monitor.expect == UP_RANGES else monitor.expect,
+        expect=status_ranges if monitor.expect == UP_RANGES else monitor.expect,
         http=options,
     )
 
 
 def options_endpoint(server: Endpoint, protocol: Protocol, path: str) -> Endpoint:
     """Return the check for ``options-path``, which reaches the application behind a cache."""
-    page = server.monitor
+    page_monitor = server.monitor
     monitor = replace(
-        page,
+        page_monitor,
         protocol=protocol,
         port=HTTP_PORTS[protocol],
         path=path,
-        expect=ANY_RESPONSE,
+        expect=ANY_STATUS,
         hold=False,  # Keep no idle connection: the page check already keeps one.
-        http=replace(page.http or HttpOptions(), method="OPTIONS", body=""),
+        http=replace(page_monitor.http or HttpOptions(), method="OPTIONS", body=""),
     )
     return replace(server, monitor=monitor)
 
@@ -205,7 +205,7 @@ def options_endpoint(server: Endpoint, protocol: Protocol, path: str) -> Endpoin
 def is_options_check(monitor: Monitor) -> bool:
     """Return whether ``monitor`` was made by `options_endpoint`."""
     is_options = monitor.http is not None and monitor.http.method == "OPTIONS"
-    return is_options and monitor.expect == ANY_RESPONSE and not monitor.hold
+    return is_options and monitor.expect == ANY_STATUS and not monitor.hold
 
 
 def _port_endpoint(server: Endpoint, port: int) -> Endpoint:
@@ -213,9 +213,9 @@ def _port_endpoint(server: Endpoint, port: int) -> Endpoint:
 
     All names on the server share it, so it runs once.
     """
-    page = server.monitor
-    timeout_s = Monitor.timeout_s if page.timeout_s == PAGE_S else page.timeout_s
-    return replace(server, monitor=_tcp_monitor(page.host, port, timeout_s, page.proxy_protocol))
+    check = server.monitor
+    timeout_s = Monitor.timeout_s if check.timeout_s == PAGE_S else check.timeout_s
+    return replace(server, monitor=_tcp_monitor(check.host, port, timeout_s, check.proxy_protocol))
 
 
 @lru_cache(4096)
@@ -232,7 +232,7 @@ def client_url(monitor: Monitor) -> str:
 
 def is_page_check(monitor: Monitor) -> bool:
     """Return whether ``monitor`` is an auto-detected HTTP check, not an explicit URL."""
-    return monitor.expect[-len(PAGE) :] in (PAGE, UP_RANGES) or is_options_check(monitor)
+    return monitor.expect[-len(OK_RANGES) :] in (OK_RANGES, UP_RANGES) or is_options_check(monitor)
 
 
 def detection_result(endpoint: Endpoint, failure: Reason | None) -> DetectionResult:
@@ -244,10 +244,10 @@ def detection_result(endpoint: Endpoint, failure: Reason | None) -> DetectionRes
     if failure is None:
         return result._replace(status=200)
     options = endpoint.monitor.http
-    looks_for_site = options is not None and options.body_regex == HAS_SITE
+    rejects_default_page = options is not None and options.body_regex == HAS_SITE
     # Agents of 0.2.0 report a default page as an ordinary "no-match" failure.
-    if failure.kind == "default-page" or (looks_for_site and failure.kind == "no-match"):
-        return result._replace(status=NOT_FOUND, problem=NO_SITE)
+    if failure.kind == "default-page" or (rejects_default_page and failure.kind == "no-match"):
+        return result._replace(status=HTTP_NOT_FOUND, problem=NO_SITE)
     # An error status is acceptable for "/", since a site may have no front page, but not for a
     # configured path.
     if not failure.status or endpoint.monitor.path != "/":
@@ -277,28 +277,28 @@ def detect_check(results: Sequence[DetectionResult]) -> AutoCheck | None:
     https wins a tie. Choosing by majority keeps servers from being marked down just because one of
     them was upgraded to https first.
     """
-    healthy = {protocol: healthy_results(protocol, results) for protocol in _WEB_PROTOCOLS}
-    best = max(_WEB_PROTOCOLS, key=lambda protocol: len(healthy[protocol]))  # ties go to https
-    if not healthy[best]:
-        ports = [HTTP_PORTS[one.protocol] for one in results if one.is_unverifiable_response]
+    successes = {protocol: healthy_results(protocol, results) for protocol in _WEB_PROTOCOLS}
+    scheme = max(_WEB_PROTOCOLS, key=lambda protocol: len(successes[protocol]))  # ties go to https
+    if not successes[scheme]:
+        ports = [HTTP_PORTS[r.protocol] for r in results if r.is_unverifiable_response]
         return AutoCheck("tcp", max(ports)) if ports else None
-    statuses = [r.status for r in healthy[best] if not (r.serves_page or r.redirect)]
-    redirect_target = next((result.redirect for result in healthy[best] if result.redirect), "")
-    return AutoCheck(best, HTTP_PORTS[best], max(statuses, default=200), redirect_target)
+    statuses = [r.status for r in successes[scheme] if not (r.serves_page or r.redirect)]
+    redirect_target = next((result.redirect for result in successes[scheme] if result.redirect), "")
+    return AutoCheck(scheme, HTTP_PORTS[scheme], max(statuses, default=200), redirect_target)
 
 
-def healthy_results(protocol: Protocol, seen: Iterable[DetectionResult]) -> list[DetectionResult]:
+def healthy_results(protocol: Protocol, checks: Iterable[DetectionResult]) -> list[DetectionResult]:
     """Return the detection results of the servers that count as healthy over ``protocol``.
 
     If at least half of the working servers return a page or a redirect, only those servers count.
     The rest usually have no site configured for the name.
     """
-    successes = [result for result in seen if result.protocol == protocol and result.is_working]
+    successes = [result for result in checks if result.protocol == protocol and result.is_working]
     page_results = [result for result in successes if result.serves_page or result.redirect]
     return page_results if 2 * len(page_results) >= len(successes) else successes
 
 
-def endpoints_of(
+def expand_check(
     server: Endpoint, check: AutoCheck, options_path: str = ""
 ) -> tuple[Endpoint, ...]:
     """Return the endpoints that implement ``check`` for one server: a page check and a TCP check.
@@ -312,15 +312,15 @@ def endpoints_of(
         # The stored status and redirect may have been detected for "/", not for the configured
         # path. Keep only the detected protocol and port.
         check = AutoCheck(check.protocol, check.port)
-    expect: tuple[int, ...] = PAGE if check.status == 200 else UP_RANGES
+    status_ranges: tuple[int, ...] = OK_RANGES if check.status == 200 else UP_RANGES
     if check.leads_to:
-        expect = (*_REDIRECT_RANGE, *expect)
-    # Detection stores the status NOT_FOUND for servers that only ever showed a web server's default
+        status_ranges = (*_REDIRECT_RANGE, *status_ranges)
+    # Detection stores the status HTTP_NOT_FOUND for servers that only ever showed a web server's default
     # page. For those servers, the default page must count as healthy.
-    has_site = check.status != NOT_FOUND
-    page = _page_monitor(server.monitor, check.protocol, expect, has_site=has_site)
-    options = (options_endpoint(server, check.protocol, options_path),) if options_path else ()
-    return replace(server, monitor=page), port, *options
+    has_site = check.status != HTTP_NOT_FOUND
+    page_monitor = _page_monitor(server.monitor, check.protocol, status_ranges, has_site=has_site)
+    extra_checks = (options_endpoint(server, check.protocol, options_path),) if options_path else ()
+    return replace(server, monitor=page_monitor), port, *extra_checks
 
 
 _NO_AUTO_CHECKS = AutoCheckSet()
@@ -335,9 +335,9 @@ def checks_before_detection(servers: Sequence[Endpoint], options_path: str = "")
     """
     if not servers:
         return _NO_AUTO_CHECKS
-    unseen = frozenset(server.address for server in servers)
-    ports = _tcp_checks(servers, _WEB_PROTOCOLS)
-    return AutoCheckSet(tuple(servers), detection_checks(servers), ports, unseen, options_path)
+    unseen_ips = frozenset(server.address for server in servers)
+    checks = _tcp_checks(servers, _WEB_PROTOCOLS)
+    return AutoCheckSet(tuple(servers), detection_checks(servers), checks, unseen_ips, options_path)
 
 
 def _tcp_checks(servers: Iterable[Endpoint], protocols: Iterable[Protocol]) -> tuple[Endpoint, ...]:
@@ -352,7 +352,7 @@ class _CacheEntry(NamedTuple):
     configured_lb: LoadBalancer
     stored_check: StoredAutoCheck | None
     intervals_s: tuple[float, ...]
-    result: LoadBalancer
+    expanded_lb: LoadBalancer
 
 
 ExpansionCache = dict[str, _CacheEntry]
@@ -367,14 +367,14 @@ def with_auto_checks(
     Explicitly configured checks are unchanged. ``cache`` is a cache that is shared between calls.
     Never raises.
     """
-    names = Counter(server.address for lb in lbs for server in lb.visits.servers)
-    if not names:
+    counts = Counter(server.address for lb in lbs for server in lb.visits.servers)
+    if not counts:
         return lbs
     # The check interval of a server depends on how many names it hosts. A name with options-path
     # sends twice as many requests, so count it twice.
-    names.update(one.address for lb in lbs if lb.visits.options_path for one in lb.visits.servers)
+    counts.update(s.address for lb in lbs if lb.visits.options_path for s in lb.visits.servers)
     return tuple(
-        _expand_cached(lb, auto_checks.get(lb.name), names, cache) if lb.visits.servers else lb
+        _expand_cached(lb, auto_checks.get(lb.name), counts, cache) if lb.visits.servers else lb
         for lb in lbs
     )
 
@@ -385,16 +385,16 @@ def _expand_cached(
     intervals_s = tuple(_interval_s(server, names) for server in lb.visits.servers)
     entry = cache.get(lb.name)
     if entry is None or entry[1:3] != (check, intervals_s) or entry.configured_lb is not lb:
-        result = _expand(lb, check, intervals_s)
-        entry = cache[lb.name] = _CacheEntry(lb, check, intervals_s, result)
-    return entry.result
+        expanded_lb = _expand_auto_checks(lb, check, intervals_s)
+        entry = cache[lb.name] = _CacheEntry(lb, check, intervals_s, expanded_lb)
+    return entry.expanded_lb
 
 
-def _expand(
-    lb: LoadBalancer, known: StoredAutoCheck | None, intervals_s: tuple[float, ...]
+def _expand_auto_checks(
+    lb: LoadBalancer, result: StoredAutoCheck | None, intervals_s: tuple[float, ...]
 ) -> LoadBalancer:
     configured_servers = lb.visits.servers
-    if known is None and all(map(_has_interval, configured_servers, intervals_s)):
+    if result is None and all(map(_has_interval, configured_servers, intervals_s)):
         return lb
     servers = [
         replace(server, monitor=replace(server.monitor, interval_s=interval_s))
@@ -402,31 +402,29 @@ def _expand(
     ]
     options_path = lb.visits.options_path
     check_set = checks_before_detection(servers, options_path)
-    if known is not None and known.way.protocol in (
+    if result is not None and result.way.protocol in (
         "tcp",
         *_detection_protocols(configured_servers[0].monitor),
     ):
-        stronger = _PROTOCOLS_WEAKEST_FIRST[
-            _PROTOCOLS_WEAKEST_FIRST.index(known.way.protocol) + 1 :
+        protocols = _PROTOCOLS_WEAKEST_FIRST[
+            _PROTOCOLS_WEAKEST_FIRST.index(result.way.protocol) + 1 :
         ]
         check_set = AutoCheckSet(
             check_set.servers,
-            tuple(
-                one for server in servers for one in endpoints_of(server, known.way, options_path)
-            ),
+            tuple(e for server in servers for e in expand_check(server, result.way, options_path)),
             (
-                *(check for check in check_set.checks if check.monitor.protocol in stronger),
-                *_tcp_checks(servers, stronger),
+                *(check for check in check_set.checks if check.monitor.protocol in protocols),
+                *_tcp_checks(servers, protocols),
             ),
-            check_set.unseen.difference(known.lived),
+            check_set.unseen.difference(result.lived),
             options_path,
         )
-    checks: dict[str, list[Endpoint]] = {}
+    by_address: dict[str, list[Endpoint]] = {}
     for check in check_set.checks:
-        checks.setdefault(check.address, []).append(check)
+        by_address.setdefault(check.address, []).append(check)
     endpoints: dict[tuple[Monitor, str], Endpoint] = {}
     for endpoint in lb.endpoints:
-        for check in checks[endpoint.address] if endpoint in lb.visits.checks else (endpoint,):
+        for check in by_address[endpoint.address] if endpoint in lb.visits.checks else (endpoint,):
             endpoints.setdefault((check.monitor, check.address), check)
     return replace(
         lb,
@@ -440,12 +438,12 @@ def _has_interval(server: Endpoint, interval_s: float) -> bool:
     return server.monitor.interval_s == interval_s
 
 
-def _interval_s(server: Endpoint, names: Mapping[str, int]) -> float:
+def _interval_s(server: Endpoint, name_counts: Mapping[str, int]) -> float:
     """Return the page check interval for a server, scaled to the number of names that it hosts.
 
     It grows in powers of two, so that adding a name rarely restarts all checks of the server.
     """
-    interval_s, name_count = server.monitor.interval_s, names[server.address]
+    interval_s, name_count = server.monitor.interval_s, name_counts[server.address]
     if interval_s != PAGE_S or name_count <= NAMES_MAX:
         return interval_s
     return min(PAGE_S * 2.0 ** math.ceil(math.log2(name_count / NAMES_MAX)), 3600.0)
@@ -468,5 +466,5 @@ def works_for_majority(check: AutoCheck, results: Sequence[DetectionResult]) -> 
     return 2 * len(healthy_results(check.protocol, protocol_results)) > len(protocol_results)
 
 
-def _is_in_ranges(expect: Sequence[int], status: int) -> bool:
-    return any(low <= status <= high for low, high in zip(expect[::2], expect[1::2], strict=True))
+def _is_in_ranges(ranges: Sequence[int], status: int) -> bool:
+    return any(low <= status <= high for low, high in zip(ranges[::2], ranges[1::2], strict=True))

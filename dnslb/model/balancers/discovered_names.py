@@ -18,7 +18,7 @@ from dnslb.model.balancers.merge_discovered_endpoints import (
     with_discovered_endpoints,
 )
 from dnslb.model.checks.monitor import HTTP_PROTOCOLS
-from dnslb.model.fingerprint import digest_of, record
+from dnslb.model.fingerprint import digest_of, fingerprint_fields
 from dnslb.model.names import lookup_by_zone, plain_name
 
 DECLARED = "discover://"
@@ -45,10 +45,10 @@ class NameTable:
         """Return the text that cluster digests hash; see `dnslb.model.fingerprint`."""
         templates = [(lb.name, lb.policy, lb.sources) for lb in self.templates]
         limits = (self.names_max, self.namespace_names_max, self.delete_after_s)
-        return record("NameTable", {"templates": templates, "limits": limits})
+        return fingerprint_fields("NameTable", {"templates": templates, "limits": limits})
 
     @cached_property
-    def places(self) -> tuple[str, ...]:
+    def sources(self) -> tuple[str, ...]:
         """The sources that declare names."""
         return tuple(dict.fromkeys(source.place for lb in self.templates for source in lb.sources))
 
@@ -105,9 +105,9 @@ def encode_declarations(declarations: Iterable[Declaration]) -> tuple[Target, ..
 
 def decode_declarations(encoded_targets: Sequence[Target]) -> tuple[Declaration, ...]:
     """Return the declarations that `encode_declarations` has stored."""
-    starts = [i for i, target in enumerate(encoded_targets) if not target.host]
+    start_indexes = [i for i, target in enumerate(encoded_targets) if not target.host]
     declarations = []
-    for start, end in zip(starts, [*starts[1:], len(encoded_targets)], strict=False):
+    for start, end in zip(start_indexes, [*start_indexes[1:], len(encoded_targets)], strict=False):
         header, targets = encoded_targets[start], tuple(encoded_targets[start + 1 : end])
         source, _, namespace = header.site.partition(" ")
         declarations.append(Declaration(source, namespace, header.address, header.path, targets))
@@ -135,19 +135,19 @@ NameCache = dict[str, _Expansion]
 
 def discovered_loadbalancers(
     tables: Sequence[NameTable],
-    found: DiscoveredTargets,
+    targets: DiscoveredTargets,
     configured_names: Container[str],
     cache: NameCache,
 ) -> tuple[LoadBalancer, ...]:
     """Return the load balancers of the declared names, except for ``configured_names``."""
-    templates = {table.domain: _with_fallback(table.templates, found) for table in tables}
-    before = dict(cache)
+    domain_templates = {table.domain: _with_fallback(table.templates, targets) for table in tables}
+    snapshot = dict(cache)
     cache.clear()
-    for name, rows in sorted(stored_names(found)):
-        lbs = lookup_by_zone(name.partition(".")[2], templates)
+    for name, rows in sorted(stored_names(targets)):
+        lbs = lookup_by_zone(name.partition(".")[2], domain_templates)
         if lbs is None or name in configured_names:
             continue
-        if (entry := before.get(name)) is None or (entry.templates, entry.targets) != (lbs, rows):
+        if (entry := snapshot.get(name)) is None or (entry.templates, entry.targets) != (lbs, rows):
             declarations = decode_declarations(rows)
             entry = _Expansion(lbs, rows, expand_name(name, lbs, declarations))
         cache[name] = entry
@@ -155,11 +155,11 @@ def discovered_loadbalancers(
 
 
 def _with_fallback(
-    templates: Iterable[LoadBalancer], found: DiscoveredTargets
+    templates: Iterable[LoadBalancer], targets: DiscoveredTargets
 ) -> tuple[LoadBalancer, ...]:
     """Return the templates with the addresses of the host names in their ``fallback``."""
     return tuple(
-        replace(template, policy=with_discovered_endpoints((template,), found)[0].policy)
+        replace(template, policy=with_discovered_endpoints((template,), targets)[0].policy)
         if template.policy.fallback_names
         else template
         for template in templates
@@ -175,29 +175,29 @@ def expand_name(
         if declaration.targets:
             by_source.setdefault(declaration.source, []).append(declaration)
     # After a source's URL was edited, its successor is awaited like a source that has not answered.
-    is_edited = by_source.keys() - {source_id(s.place) for lb in templates for s in lb.sources}
-    lbs = (_expand(name, template, by_source, awaits=bool(is_edited)) for template in templates)
+    stale_ids = by_source.keys() - {source_id(s.place) for lb in templates for s in lb.sources}
+    lbs = (_expand(name, template, by_source, keep_all=bool(stale_ids)) for template in templates)
     return tuple(lb for lb in lbs if lb is not None)
 
 
 def _expand(
-    name: str, template: LoadBalancer, by_source: Mapping[str, list[Declaration]], *, awaits: bool
+    name: str, template: LoadBalancer, by_source: Mapping[str, list[Declaration]], *, keep_all: bool
 ) -> LoadBalancer | None:
-    own_name = name + template.name.removeprefix(plain_name(template.name))
-    listed = {source: by_source.get(source_id(source.place), []) for source in template.sources}
-    sources = tuple(source for source in listed if listed[source] or awaits)
-    if not (sources or (template.fault and awaits)):
+    lb_name = name + template.name.removeprefix(plain_name(template.name))
+    listings = {source: by_source.get(source_id(source.place), []) for source in template.sources}
+    sources = tuple(source for source in listings if listings[source] or keep_all)
+    if not (sources or (template.fault and keep_all)):
         return None
     host = "" if template.policy.is_cname else name
-    targets = {one.place: tuple(_checked_targets(one, listed[one], host)) for one in sources}
-    origins = tuple((entry.label, source.place) for source in sources for entry in listed[source])
+    targets = {src.place: tuple(_targets_with_checks(src, listings[src], host)) for src in sources}
+    origins = tuple((entry.label, source.place) for source in sources for entry in listings[source])
     lb = replace(
-        template, name=own_name, sources=sources, table=table_key(template), declared_by=origins
+        template, name=lb_name, sources=sources, table=table_key(template), declared_by=origins
     )
     return with_discovered_endpoints((lb,), targets)[0]
 
 
-def _checked_targets(
+def _targets_with_checks(
     source: EndpointSource, declarations: Sequence[Declaration], host: str
 ) -> Iterator[Target]:
     """Yield a source's targets for one name, with its path and the ``host`` of its requests."""

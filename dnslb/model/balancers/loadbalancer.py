@@ -21,7 +21,7 @@ from dnslb.model.checks.http_options import HttpOptions
 from dnslb.model.checks.monitor import HTTP_PORTS, Monitor, to_address, to_host
 from dnslb.model.checks.service_protocols import Role
 from dnslb.model.cname import ADDRESS_RTYPES, CNAME, CnameCheck, is_target, to_target
-from dnslb.model.fingerprint import record
+from dnslb.model.fingerprint import fingerprint_fields
 from dnslb.model.names import plain_name, to_qualified_name
 
 AllDownPolicy = Literal["keep", "all", "fallback", "none"]
@@ -86,7 +86,7 @@ class Endpoint:
         fields = {"monitor": self.monitor, "address": self.address, "priority": self.priority}
         if self.site:
             fields["site"] = self.site
-        return record("Endpoint", fields)
+        return fingerprint_fields("Endpoint", fields)
 
     def __post_init__(self) -> None:
         if self.site and to_site(self.site) != self.site:
@@ -126,15 +126,15 @@ class Endpoint:
 
     def matches_selector(self, text: str) -> bool:
         """Return whether ``text``, as typed in an operator command, selects this endpoint."""
-        return text in self.names
+        return text in self.aliases
 
     @property
-    def names(self) -> tuple[str, ...]:
+    def aliases(self) -> tuple[str, ...]:
         """All strings that select this endpoint in an operator command."""
         monitor = self.monitor
         monitor_selectors = monitor.url, monitor.go_agent_url, monitor.host_port, monitor.host
-        site = (to_subject(self.site),) if self.site else ()
-        return (self.id, self.address, *monitor_selectors, *site)
+        site_selectors = (to_subject(self.site),) if self.site else ()
+        return (self.id, self.address, *monitor_selectors, *site_selectors)
 
 
 def cname_endpoint(name: str, endpoint: Endpoint, target: str) -> Endpoint:
@@ -149,8 +149,8 @@ def cname_endpoint(name: str, endpoint: Endpoint, target: str) -> Endpoint:
         omits_port = monitor.port == HTTP_PORTS[monitor.protocol]
         monitor = replace(monitor, host_header=host if omits_port else f"{host}:{monitor.port}")
     elif monitor.protocol == "tls":
-        http = monitor.http or HttpOptions()
-        monitor = replace(monitor, http=replace(http, server_name=http.server_name or host))
+        options = monitor.http or HttpOptions()
+        monitor = replace(monitor, http=replace(options, server_name=options.server_name or host))
     monitor = replace(monitor, cname=CnameCheck(name, target))
     return replace(endpoint, monitor=monitor, address=target)
 
@@ -215,7 +215,7 @@ class Policy:
             fields["record"] = self.record
         if self.proxied is not None:
             fields["proxied"] = self.proxied
-        return record("Policy", fields)
+        return fingerprint_fields("Policy", fields)
 
     def __post_init__(self) -> None:
         if self.record not in RECORD_KINDS:
@@ -276,13 +276,13 @@ class EndpointSource:
 
     def fingerprint(self) -> str:
         """Return the text that cluster digests hash; see `dnslb.model.fingerprint`."""
-        patterns = self.patterns
+        templates = self.patterns
         if "/" in self.place:
             # Older releases accept ``role`` with ``endpoints-from``, but hash plain TCP templates.
-            patterns = tuple(
-                replace(one, monitor=replace(one.monitor, role=None)) for one in patterns
+            templates = tuple(
+                replace(entry, monitor=replace(entry.monitor, role=None)) for entry in templates
             )
-        return record("EndpointSource", {"place": self.place, "patterns": patterns})
+        return fingerprint_fields("EndpointSource", {"place": self.place, "patterns": templates})
 
 
 @dataclass(frozen=True, slots=True)
@@ -349,9 +349,9 @@ class LoadBalancer:
             if (key := (endpoint.monitor, endpoint.address)) in seen_keys:
                 raise InvalidValue(f"load balancer {self.name} lists {endpoint.label} twice")
             seen_keys.add(key)
-        sites: dict[str, str] = {}
+        site_by_address: dict[str, str] = {}
         for endpoint in self.endpoints:
-            if sites.setdefault(endpoint.address, endpoint.site) != endpoint.site:
+            if site_by_address.setdefault(endpoint.address, endpoint.site) != endpoint.site:
                 raise InvalidValue(
                     f"load balancer {self.name} assigns {endpoint.address} to two different sites"
                 )
@@ -363,7 +363,7 @@ class LoadBalancer:
         addresses.
         """
         fields = {"name": self.name, "endpoints": self.endpoints, "policy": self.policy}
-        return record("LoadBalancer", fields)
+        return fingerprint_fields("LoadBalancer", fields)
 
     @property
     def places(self) -> tuple[str, ...]:
@@ -390,40 +390,40 @@ class LoadBalancer:
     @cached_property
     def checks_by_address(self) -> dict[str, tuple[str, ...]]:
         """The endpoint ids of each address; the address stands for an auto-detected check."""
-        bare_servers, checks = frozenset(self.visits.servers), dict[str, tuple[str, ...]]()
+        bare_servers, ids_by_address = frozenset(self.visits.servers), dict[str, tuple[str, ...]]()
         for endpoint in self.written_endpoints:
-            check = endpoint.address if endpoint in bare_servers else endpoint.id
-            checks[endpoint.address] = (*checks.get(endpoint.address, ()), check)
-        return checks
+            check_id = endpoint.address if endpoint in bare_servers else endpoint.id
+            ids_by_address[endpoint.address] = (*ids_by_address.get(endpoint.address, ()), check_id)
+        return ids_by_address
 
     @cached_property
     def display_names(self) -> dict[str, str]:
         """The name in messages of each endpoint, by its id."""
         counts = Counter(endpoint.address for endpoint in self.written_endpoints)
         return {
-            one.id: endpoint_name(one.address, one.label if counts[one.address] > 1 else "")
-            for one in self.endpoints
+            e.id: endpoint_name(e.address, e.label if counts[e.address] > 1 else "")
+            for e in self.endpoints
         }
 
     @property
-    def configured(self) -> tuple[Endpoint, ...]:
+    def configured_endpoints(self) -> tuple[Endpoint, ...]:
         """The statically configured endpoints, plus the templates for discovered ones."""
-        listed = tuple(endpoint for endpoint in self.endpoints if endpoint not in self.found)
-        return (*listed, *(pattern for source in self.sources for pattern in source.patterns))
+        endpoints = tuple(endpoint for endpoint in self.endpoints if endpoint not in self.found)
+        return (*endpoints, *(template for source in self.sources for template in source.patterns))
 
     def lacks_role_check(self, address: str, priority: int) -> bool:
         """Return whether no check at this priority verifies that the address has the ``role``.
 
         Passing checks then leave the address unknown, not up.
         """
-        return self.role is not None and (address, priority) not in self._role_checked
+        return self.role is not None and (address, priority) not in self._role_checked_keys
 
     @cached_property
-    def _role_checked(self) -> frozenset[tuple[str, int]]:
+    def _role_checked_keys(self) -> frozenset[tuple[str, int]]:
         return frozenset((e.address, e.priority) for e in self.endpoints if e.monitor.role)
 
     @cached_property
-    def sites(self) -> dict[str, str]:
+    def site_by_ip(self) -> dict[str, str]:
         """The site of each address that has one."""
         return {endpoint.address: endpoint.site for endpoint in self.endpoints if endpoint.site}
 
@@ -436,10 +436,10 @@ class LoadBalancer:
         """
         if (share := self.policy.min_share) is None:
             return int(self.policy.min_published)
-        best = min((endpoint.priority for endpoint in self.endpoints), default=0)
-        own = {endpoint.address for endpoint in self.endpoints if endpoint.priority == best}
-        families = Counter(rtype_of(address) for address in own)
-        return sum(share_of(share, size) for size in families.values())
+        tier = min((endpoint.priority for endpoint in self.endpoints), default=0)
+        top_addrs = {endpoint.address for endpoint in self.endpoints if endpoint.priority == tier}
+        family_sizes = Counter(rtype_of(address) for address in top_addrs)
+        return sum(share_of(share, size) for size in family_sizes.values())
 
     @cached_property
     def rtypes(self) -> tuple[str, ...]:

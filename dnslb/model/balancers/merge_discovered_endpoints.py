@@ -25,7 +25,7 @@ from dnslb.model.checks.monitor import HTTP_PORTS, HTTP_PROTOCOLS, Protocol
 from dnslb.model.cname import CNAME
 from dnslb.model.names import plain_name
 
-_CORDONED = "cordoned:"
+_CORDON_MARK = "cordoned:"
 
 
 class Target(NamedTuple):
@@ -48,17 +48,17 @@ class Target(NamedTuple):
 
     def as_cordoned(self, node: str) -> Target:
         """Return this target marked as belonging to the cordoned Kubernetes node ``node``."""
-        return self._replace(path=_CORDONED + node)
+        return self._replace(path=_CORDON_MARK + node)
 
     @property
-    def published(self) -> str:
+    def dns_value(self) -> str:
         """The address to publish."""
         return self.address or self.host
 
     @property
     def cordoned_node(self) -> str:
         """The name of the target's Kubernetes node if that node is cordoned; otherwise ""."""
-        return self.path.removeprefix(_CORDONED) if self.path.startswith(_CORDONED) else ""
+        return self.path.removeprefix(_CORDON_MARK) if self.path.startswith(_CORDON_MARK) else ""
 
 
 class ListedTarget(NamedTuple):
@@ -130,16 +130,16 @@ def _add_discovered(
             missing_sources.append(source)
         for target, endpoint in by_target.items():
             if node := target.cordoned_node:
-                cordoned_nodes[target.published] = node
+                cordoned_nodes[target.dns_value] = node
             if endpoint is None or (endpoint.monitor, endpoint.address) in check_keys:
                 continue
             if endpoint.address not in first_by_address and len(first_by_address) >= limit:
                 continue
             check_keys.add((endpoint.monitor, endpoint.address))
-            same = first_by_address.setdefault(endpoint.address, endpoint)
-            priority = endpoint.priority if target.priority else same.priority
+            prev = first_by_address.setdefault(endpoint.address, endpoint)
+            priority = endpoint.priority if target.priority else prev.priority
             merged_endpoint = (
-                same if same is endpoint else replace(endpoint, priority=priority, site=same.site)
+                prev if prev is endpoint else replace(endpoint, priority=priority, site=prev.site)
             )
             endpoints[merged_endpoint] = None
     all_endpoints = tuple(endpoints)
@@ -162,12 +162,12 @@ def _to_cname_endpoint(name: str, source: EndpointSource, target: Target) -> End
 
 def _to_endpoint(source: EndpointSource, target: Target) -> Endpoint:
     is_http = target.protocol in HTTP_PROTOCOLS
-    pattern = next(
-        pattern
-        for pattern in source.patterns
-        if target.protocol is None or (pattern.monitor.protocol in HTTP_PROTOCOLS) == is_http
+    base = next(
+        template
+        for template in source.patterns
+        if target.protocol is None or (template.monitor.protocol in HTTP_PROTOCOLS) == is_http
     )
-    monitor = pattern.monitor
+    monitor = base.monitor
     if target.cordoned_node:
         target = target._replace(path="")
     if EXEC in (monitor.protocol, target.protocol):
@@ -186,6 +186,6 @@ def _to_endpoint(source: EndpointSource, target: Target) -> Endpoint:
         path=target.path or monitor.path,
         host_header=host_header,
     )
-    address = target.address or (target.host if pattern.address == ANY_ADDRESS else pattern.address)
-    priority, site = target.priority or pattern.priority, target.site or pattern.site
-    return replace(pattern, monitor=monitor, address=address, priority=priority, site=site)
+    address = target.address or (target.host if base.address == ANY_ADDRESS else base.address)
+    priority, site = target.priority or base.priority, target.site or base.site
+    return replace(base, monitor=monitor, address=address, priority=priority, site=site)

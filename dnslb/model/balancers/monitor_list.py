@@ -24,18 +24,18 @@ class _NamesByAddress:
     """
 
     def __init__(self, loadbalancers: Iterable[LoadBalancer]) -> None:
-        self._names: dict[str, dict[str, None]] = {}
+        self._names_by_address: dict[str, dict[str, None]] = {}
         # Track only the addresses that several names share or that use auto-detected checks. Any
         # other address has one name, which its explicit check already knows.
         counts = Counter(address for lb in loadbalancers for address in lb.addresses)
         self.addresses = {address for address, count in counts.items() if count > 1}
-        self.addresses.update(one.address for lb in loadbalancers for one in lb.visits.servers)
+        self.addresses.update(e.address for lb in loadbalancers for e in lb.visits.servers)
         for lb in loadbalancers if self.addresses else ():
             for address in self.addresses.intersection(lb.addresses):
-                self._names.setdefault(address, {})[plain_name(lb.name)] = None
+                self._names_by_address.setdefault(address, {})[plain_name(lb.name)] = None
 
     def names_at(self, name: str, address: str) -> dict[str, None]:
-        names = self._names.get(address, {})
+        names = self._names_by_address.get(address, {})
         if len(names) <= NEIGHBOURS_MAX:
             return names
         candidates = (name, f"www.{name}", name.partition(".")[2])
@@ -72,33 +72,33 @@ class MonitorList:
     ) -> MonitorList:
         """Build the list for ``loadbalancers``, followed by any ``anchors`` not already in it."""
         loadbalancers = tuple(loadbalancers)
-        index: dict[Monitor, int] = {}
+        index_by_monitor: dict[Monitor, int] = {}
         slots: list[int] = []
         names: defaultdict[Monitor, dict[str, None]] = defaultdict(dict)
         for lb in loadbalancers:
             for endpoint in lb.endpoints:
-                slots.append(index.setdefault(endpoint.monitor, len(index)))
+                slots.append(index_by_monitor.setdefault(endpoint.monitor, len(index_by_monitor)))
                 _add_own_names(names[endpoint.monitor], lb, endpoint)
-        neighbours = _NamesByAddress(loadbalancers)
+        name_index = _NamesByAddress(loadbalancers)
         for lb in loadbalancers:
             for candidate in lb.visits.asked:
                 names.setdefault(candidate.monitor, {})
-            for one in lb.removed:
-                _add_own_names(names[one.monitor], lb, one)
-            for one in (*lb.endpoints, *lb.visits.checks, *lb.visits.asked, *lb.removed):
-                if one.address in neighbours.addresses and one.monitor.protocol in HTTP_PROTOCOLS:
-                    names[one.monitor].update(neighbours.names_at(plain_name(lb.name), one.address))
+            for e in lb.removed:
+                _add_own_names(names[e.monitor], lb, e)
+            for e in (*lb.endpoints, *lb.visits.checks, *lb.visits.asked, *lb.removed):
+                if e.address in name_index.addresses and e.monitor.protocol in HTTP_PROTOCOLS:
+                    names[e.monitor].update(name_index.names_at(plain_name(lb.name), e.address))
         for anchor in anchors:
             names.setdefault(anchor, {})
         # Each monitor that belongs to no endpoint gets one slot, after those of the endpoints.
-        slots += range(len(index), len(names))
+        slots += range(len(index_by_monitor), len(names))
         return cls(tuple(names), tuple(slots), tuple(map(tuple, names.values())))
 
     @classmethod
-    def union(cls, lists: Iterable[MonitorList]) -> MonitorList:
+    def union(cls, monitor_lists: Iterable[MonitorList]) -> MonitorList:
         """Merge several lists into one, keeping the order and dropping duplicates."""
         names: dict[Monitor, dict[str, None]] = {}
-        for monitor_list in lists:
+        for monitor_list in monitor_lists:
             for i, monitor in enumerate(monitor_list.monitors):
                 names.setdefault(monitor, {}).update(dict.fromkeys(monitor_list.names_of(i)))
         return cls(tuple(names), tuple(range(len(names))), tuple(map(tuple, names.values())))
@@ -115,14 +115,14 @@ class MonitorList:
         port. If the list has both, the service's name is appended to the id of the service check.
         Checks that older releases treat as one also get a digest of the settings that differ.
         """
-        variants = Counter((monitor.id, monitor.service) for monitor in self.monitors)
-        services = Counter(id_ for id_, _ in variants)
+        variant_counts = Counter((monitor.id, monitor.service) for monitor in self.monitors)
+        services = Counter(id_ for id_, _ in variant_counts)
 
-        def id_of(one: Monitor) -> str:
-            id_ = f"{one.id}-{one.service}" if one.service and services[one.id] > 1 else one.id
-            login = one.password.source if one.password else one.user
-            if (one.greeting_s or login) and variants[one.id, one.service] > 1:
-                return f"{id_}-{digest_of((one.greeting_s, login), 4).hex()}"
+        def id_of(m: Monitor) -> str:
+            id_ = f"{m.id}-{m.service}" if m.service and services[m.id] > 1 else m.id
+            login = m.password.source if m.password else m.user
+            if (m.greeting_s or login) and variant_counts[m.id, m.service] > 1:
+                return f"{id_}-{digest_of((m.greeting_s, login), 4).hex()}"
             return id_
 
         return tuple(map(id_of, self.monitors))

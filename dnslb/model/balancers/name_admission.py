@@ -53,13 +53,13 @@ class Refusal(NamedTuple):
     reason: str
     is_kept: bool
     """Whether what it declared earlier stays in effect."""
-    limit: LimitKind = ""
+    limit_kind: LimitKind = ""
 
 
 class Admission(NamedTuple):
     """The declarations to store for each of a table's names, and what was refused."""
 
-    names: dict[str, Declarations]
+    declarations_by_name: dict[str, Declarations]
     refusals: list[Refusal]
 
 
@@ -86,15 +86,15 @@ class _Claims:
 
     def owner_claims(self) -> Declarations:
         """Return the declarations of the namespace that keeps or gets the name."""
-        current = (*self.from_unread_sources, *(offer.declaration for offer in self.offers))
-        namespaces = [entry.namespace for entry in current if entry.namespace]
+        entries = (*self.from_unread_sources, *(offer.declaration for offer in self.offers))
+        namespaces = [entry.namespace for entry in entries if entry.namespace]
         owner = _namespace(self.stored)
-        if not self.is_complete and (owner not in namespaces if owner else not current):
+        if not self.is_complete and (owner not in namespaces if owner else not entries):
             # It may have moved to a source that cannot be read.
-            current = (*(entry for entry in self.stored if entry.namespace == owner), *current)
+            entries = (*(entry for entry in self.stored if entry.namespace == owner), *entries)
         elif owner not in namespaces:
             owner = namespaces[0] if namespaces else ""
-        return tuple(sorted({d for d in current if _is_of(d, owner)}, key=lambda d: d[:4]))
+        return tuple(sorted({d for d in entries if _belongs_to(d, owner)}, key=lambda d: d[:4]))
 
     def refuse(self, proposal: Declarations) -> tuple[list[_Offer], Declarations]:
         """Return the offers refused with ``proposal``, and the declarations to try instead.
@@ -104,9 +104,9 @@ class _Claims:
         if (namespace := _namespace(proposal)) in ("", _namespace(self.stored)):
             additions = set(proposal) - set(self.stored)
             return [offer for offer in self.offers if offer.declaration in additions], self.stored
-        refused = [offer for offer in self.offers if offer.declaration.namespace == namespace]
+        lost_offers = [offer for offer in self.offers if offer.declaration.namespace == namespace]
         self.offers = [offer for offer in self.offers if offer.declaration.namespace != namespace]
-        return refused, self.owner_claims()
+        return lost_offers, self.owner_claims()
 
 
 def with_name_to_resolve(entry: ListedTarget) -> Target:
@@ -120,7 +120,7 @@ def admit(
     stored_names: Mapping[str, Declarations],
     readings: Mapping[str, Sequence[DeclaringObject]],
     configured_names: Container[str],
-    reserve: ReserveCapacity,
+    reserve_capacity: ReserveCapacity,
 ) -> Admission:
     """Return what to store for ``table``, one of all ``tables``.
 
@@ -128,34 +128,34 @@ def admit(
     read completely. ``configured_names`` has the names in ``[lb]``.
     """
     refusals: list[Refusal] = []
-    offers: dict[str, list[_Offer]] = {name: [] for name in stored_names}
-    for source in (source for source in table.places if source in readings):
+    offers_by_name: dict[str, list[_Offer]] = {name: [] for name in stored_names}
+    for source in (source for source in table.sources if source in readings):
         for name, offer in _offers(table, tables, source, readings[source], stored_names, refusals):
-            offers.setdefault(name, []).append(offer)
-    read = {source_id(source) for source in table.places if source in readings}
-    is_complete = len(read) == len(table.places)
+            offers_by_name.setdefault(name, []).append(offer)
+    ids = {source_id(source) for source in table.sources if source in readings}
+    is_complete = len(ids) == len(table.sources)
     claims: dict[str, _Claims] = {}
-    for name, group in offers.items():
+    for name, group in offers_by_name.items():
         before = stored_names.get(name, ())
-        unread = () if is_complete else tuple(entry for entry in before if entry.source not in read)
+        unread = () if is_complete else tuple(entry for entry in before if entry.source not in ids)
         group.sort(key=lambda offer: (offer.created, offer.declaration[:3]))
         group[:] = _with_targets(group, before, unread)
         if name in configured_names:
-            refusals += (_refusal(one, name, "that name is configured in [lb]") for one in group)
+            refusals += (_refusal(o, name, "that name is configured in [lb]") for o in group)
         else:
             claims[name] = _Claims(before, unread, group, is_complete)
-    wanted = {name: entries for name, claim in claims.items() if (entries := claim.owner_claims())}
-    names = _within_limits(table, stored_names, wanted, claims, reserve, refusals)
-    return Admission(names, [*refusals, *_refuse_other_namespaces(names, claims)])
+    winners = {name: entries for name, claim in claims.items() if (entries := claim.owner_claims())}
+    admissions = _within_limits(table, stored_names, winners, claims, reserve_capacity, refusals)
+    return Admission(admissions, [*refusals, *_refuse_other_namespaces(admissions, claims)])
 
 
 def _refuse_other_namespaces(
-    names: Mapping[str, Declarations], claims: Mapping[str, _Claims]
+    declarations_by_name: Mapping[str, Declarations], claims: Mapping[str, _Claims]
 ) -> Iterator[Refusal]:
-    for name, declarations in names.items():
+    for name, declarations in declarations_by_name.items():
         owner = _namespace(declarations)
         for offer in claims[name].offers:
-            if not _is_of(offer.declaration, owner):
+            if not _belongs_to(offer.declaration, owner):
                 yield _refusal(offer, name, f"that name belongs to the namespace {owner}")
 
 
@@ -168,42 +168,42 @@ def _offers(
     refusals: list[Refusal],
 ) -> Iterator[tuple[str, _Offer]]:
     """Yield what the objects of one source declare, and add the invalid ones to ``refusals``."""
-    source, known = source_id(place), dict[str, dict[str, Declaration]]()
+    source, index = source_id(place), dict[str, dict[str, Declaration]]()
     source_ids = {entry.source for declarations in stored_names.values() for entry in declarations}
     # A source whose URL was edited succeeds those that the table no longer has.
-    own = {source} if source in source_ids else source_ids.difference(map(source_id, table.places))
+    ids = {source} if source in source_ids else source_ids.difference(map(source_id, table.sources))
     for name, declarations in stored_names.items():
-        for old_entry in (entry for entry in declarations if entry.source in own):
-            known.setdefault(old_entry.label or name, {})[name] = old_entry._replace(source=source)
-    for one in objects:
-        old_entries = known.get(one.label or one.hosts[0], {})
+        for old_entry in (entry for entry in declarations if entry.source in ids):
+            index.setdefault(old_entry.label or name, {})[name] = old_entry._replace(source=source)
+    for obj in objects:
+        old_entries = index.get(obj.label or obj.hosts[0], {})
         try:
-            names = _declared_names(one, table, tables)
+            names = _declared_names(obj, table, tables)
         except InvalidValue as error:
-            name = "" if one.label else one.hosts[0]
-            refusals.append(Refusal(place, one.label, name, str(error), is_kept=bool(old_entries)))
-            kept = _placeholders(one, source, stored_names) | old_entries
-            yield from ((name, _Offer(one.created, place, entry)) for name, entry in kept.items())
+            name = "" if obj.label else obj.hosts[0]
+            refusals.append(Refusal(place, obj.label, name, str(error), is_kept=bool(old_entries)))
+            claims = _placeholders(obj, source, stored_names) | old_entries
+            yield from ((name, _Offer(obj.created, place, entry)) for name, entry in claims.items())
             continue
         for name in names:
-            targets = one.targets or (old_entries[name].targets if name in old_entries else ())
-            declaration = Declaration(source, one.namespace, one.label, one.path, targets)
-            yield name, _Offer(one.created, place, declaration)
+            targets = obj.targets or (old_entries[name].targets if name in old_entries else ())
+            declaration = Declaration(source, obj.namespace, obj.label, obj.path, targets)
+            yield name, _Offer(obj.created, place, declaration)
 
 
 def _placeholders(
-    invalid: DeclaringObject, source: str, stored: Mapping[str, Declarations]
+    obj: DeclaringObject, source: str, stored: Mapping[str, Declarations]
 ) -> dict[str, Declaration]:
     """Return a declaration without targets for each stored name that an invalid object lists."""
     placeholders = {}
-    for name in filter(stored.get, _hosts(invalid)):
-        closest = max(stored[name], key=lambda entry: (entry.source == source, bool(entry.path)))
-        placeholders[name] = Declaration(source, invalid.namespace, invalid.label, closest.path, ())
+    for name in filter(stored.get, _hosts(obj)):
+        match = max(stored[name], key=lambda entry: (entry.source == source, bool(entry.path)))
+        placeholders[name] = Declaration(source, obj.namespace, obj.label, match.path, ())
     return placeholders
 
 
 def _with_targets(
-    offers: Sequence[_Offer], before: Declarations, unread: Declarations
+    offers: Sequence[_Offer], old_claims: Declarations, unread_claims: Declarations
 ) -> list[_Offer]:
     """Return the offers that have addresses.
 
@@ -211,24 +211,24 @@ def _with_targets(
     one keeps their addresses, so that the name is not failed over, released or taken meanwhile. The
     addresses stay with their source, which sets their priority, unless the name has left it.
     """
-    usable = [offer for offer in offers if offer.declaration.targets]
-    if len(usable) == len(offers) or not before:
-        return usable
+    result = [offer for offer in offers if offer.declaration.targets]
+    if len(result) == len(offers) or not old_claims:
+        return result
     for offer in offers:
         origin = offer.declaration[:2]  # The source and the namespace.
-        predecessors = [entry for entry in before if entry[:2] == origin]
-        if predecessors and all(candidate.declaration[:2] != origin for candidate in usable):
-            usable.append(_inherit(offer, predecessors))
-    owner = _namespace(before)
+        predecessors = [entry for entry in old_claims if entry[:2] == origin]
+        if predecessors and all(candidate.declaration[:2] != origin for candidate in result):
+            result.append(_inherit(offer, predecessors))
+    owner = _namespace(old_claims)
     own = [offer for offer in offers if offer.declaration.namespace == owner]
-    declarations = (*unread, *(offer.declaration for offer in usable))
+    declarations = (*unread_claims, *(offer.declaration for offer in result))
     if own and all(entry.namespace != owner for entry in declarations):
-        usable.append(_inherit(own[0], [entry for entry in before if entry.namespace == owner]))
-    return usable
+        result.append(_inherit(own[0], [entry for entry in old_claims if entry.namespace == owner]))
+    return result
 
 
 def _inherit(offer: _Offer, predecessors: Sequence[Declaration]) -> _Offer:
-    targets = dict.fromkeys(target for one in predecessors for target in one.targets)
+    targets = dict.fromkeys(target for entry in predecessors for target in entry.targets)
     return offer._replace(declaration=offer.declaration._replace(targets=tuple(targets)))
 
 
@@ -257,21 +257,21 @@ def _within_limits(
     stored: Mapping[str, Declarations],
     desired_names: Mapping[str, Declarations],
     claims: Mapping[str, _Claims],
-    reserve: ReserveCapacity,
+    reserve_capacity: ReserveCapacity,
     refusals: list[Refusal],
 ) -> dict[str, Declarations]:
     """Return the ``desired_names`` that fit, taking stored names and older objects first."""
-    names = {name: stored[name] for name in desired_names if name in stored}
-    quota = _Quota(table, Counter(map(_namespace, names.values())), reserve)
-    changed = [name for name in desired_names if desired_names[name] != stored.get(name)]
-    changed.sort(key=lambda n: (n not in stored, [offer.created for offer in claims[n].offers], n))
-    for name in changed:
-        old_entries, new = stored.get(name, ()), desired_names[name]
-        while new != old_entries and (violation := quota.try_reserve(name, old_entries, new)):
-            refused, new = claims[name].refuse(new)
-            refusals += (_refusal(offer, name, *violation, kept=old_entries) for offer in refused)
-        names[name] = new
-    return {name: declarations for name, declarations in names.items() if declarations}
+    entries_by_name = {name: stored[name] for name in desired_names if name in stored}
+    quota = _Quota(table, Counter(map(_namespace, entries_by_name.values())), reserve_capacity)
+    updates = [name for name in desired_names if desired_names[name] != stored.get(name)]
+    updates.sort(key=lambda n: (n not in stored, [offer.created for offer in claims[n].offers], n))
+    for name in updates:
+        old_entries, claim = stored.get(name, ()), desired_names[name]
+        while claim != old_entries and (violation := quota.try_reserve(name, old_entries, claim)):
+            offers, claim = claims[name].refuse(claim)
+            refusals += (_refusal(offer, name, *violation, entries=old_entries) for offer in offers)
+        entries_by_name[name] = claim
+    return {name: declarations for name, declarations in entries_by_name.items() if declarations}
 
 
 class _Quota(NamedTuple):
@@ -280,7 +280,7 @@ class _Quota(NamedTuple):
     table: NameTable
     counts: Counter[str]
     """The number of names of each namespace."""
-    reserve: ReserveCapacity
+    reserve_capacity: ReserveCapacity
 
     def try_reserve(
         self, name: str, old_entries: Declarations, new_entries: Declarations
@@ -291,7 +291,7 @@ class _Quota(NamedTuple):
             return f"the table has reached max-names ({self.table.names_max})", "table"
         if namespace not in ("", _namespace(old_entries)) and self.counts[namespace] >= limit:
             return f"the namespace has reached max-names-per-namespace ({limit})", "table"
-        if reason := self.reserve(name, old_entries, new_entries):
+        if reason := self.reserve_capacity(name, old_entries, new_entries):
             return reason, "capacity"
         self.counts[namespace] += bool(new_entries)
         self.counts[_namespace(old_entries)] -= bool(old_entries)
@@ -302,12 +302,12 @@ def _namespace(declarations: Declarations) -> str:
     return next((entry.namespace for entry in declarations if entry.namespace), "")
 
 
-def _is_of(declaration: Declaration, namespace: str) -> bool:
+def _belongs_to(declaration: Declaration, namespace: str) -> bool:
     return declaration.namespace in ("", namespace)
 
 
 def _refusal(
-    offer: _Offer, name: str, reason: str, limit: LimitKind = "", *, kept: Declarations = ()
+    offer: _Offer, name: str, reason: str, limit: LimitKind = "", *, entries: Declarations = ()
 ) -> Refusal:
-    is_kept = any(entry[:3] == offer.declaration[:3] for entry in kept)
+    is_kept = any(entry[:3] == offer.declaration[:3] for entry in entries)
     return Refusal(offer.source, offer.declaration.label, name, reason, is_kept, limit)

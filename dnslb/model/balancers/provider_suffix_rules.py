@@ -46,33 +46,33 @@ class ProviderIdentity(Protocol):
 
 def naming_for(
     providers: Mapping[str, Sequence[ProviderIdentity]],
-    before: Naming,
+    old_map: Naming,
     locations: Mapping[str, str],
 ) -> Naming:
     """Return, for each zone, the provider whose names in that zone have no ``@provider`` suffix.
 
-    ``providers`` has each zone's configured providers. ``before`` and ``locations`` come from the
+    ``providers`` has each zone's configured providers. ``old_map`` and ``locations`` come from the
     stored state.
     """
     written_zones = (zone for zone in locations if not provider_in(zone))
     naming: dict[str, ZoneHolder] = {}
-    for zone in sorted({*providers, *before, *written_zones}, key=lambda zone: (len(zone), zone)):
+    for zone in sorted({*providers, *old_map, *written_zones}, key=lambda zone: (len(zone), zone)):
         location = locations.get(zone) or locations.get(ALL_ZONES_KEY)
         hosting_providers = lookup_by_zone(zone, providers) or ()
-        holder = _holder(lookup_by_zone(zone, before), hosting_providers, location)
+        holder = _choose_holder(lookup_by_zone(zone, old_map), hosting_providers, location)
         if holder is not None and holder != lookup_by_zone(zone, naming):
             naming[zone] = holder
     return naming
 
 
-def _holder(
+def _choose_holder(
     old_holder: ZoneHolder | None, providers: Sequence[ProviderIdentity], location: str | None
 ) -> ZoneHolder | None:
     if not providers or (old_holder is not None and old_holder.is_final):
         return old_holder
     if len(providers) == 1:
         return ZoneHolder(providers[0].name)
-    if old_holder is not None and any(one.name == old_holder.provider for one in providers):
+    if old_holder is not None and any(p.name == old_holder.provider for p in providers):
         return ZoneHolder(old_holder.provider, is_final=True)
     # The stored state does not say which provider has the names without a suffix, because it comes
     # from an older release or an unnamed provider. Choose the provider that writes to the stored

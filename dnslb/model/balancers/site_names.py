@@ -7,15 +7,15 @@ from functools import lru_cache
 
 from dnslb.errors import InvalidValue
 
-_PREFIX = "site:"
-_SITE = re.compile(r"[a-z0-9][a-z0-9._-]{0,62}")
+_SELECTOR_PREFIX = "site:"
+_SITE_NAME_RE = re.compile(r"[a-z0-9][a-z0-9._-]{0,62}")
 
 
 @lru_cache(maxsize=1024)
 def to_site(text: str) -> str:
     """Return ``text`` as a lower-case site name, or raise `InvalidValue`."""
     site = text.strip().lower()
-    if not _SITE.fullmatch(site):
+    if not _SITE_NAME_RE.fullmatch(site):
         raise InvalidValue(
             "invalid site name: expected at most 63 letters, digits, dots, hyphens and "
             "underscores, such as fra or eu-west-1a"
@@ -25,15 +25,15 @@ def to_site(text: str) -> str:
 
 def to_subject(site: str) -> str:
     """Return the selector by which operator commands refer to a site, such as ``site:fra``."""
-    return f"{_PREFIX}{site}"
+    return f"{_SELECTOR_PREFIX}{site}"
 
 
-def site_in(subject: str) -> str | None:
+def site_in(selector: str) -> str | None:
     """Return the site name in a selector such as ``site:fra``, or None for any other text.
 
     Raises `InvalidValue` if the site name is invalid.
     """
-    subject = subject.strip()
-    if subject[: len(_PREFIX)].lower() != _PREFIX:
+    selector = selector.strip()
+    if selector[: len(_SELECTOR_PREFIX)].lower() != _SELECTOR_PREFIX:
         return None
-    return to_site(subject[len(_PREFIX) :])
+    return to_site(selector[len(_SELECTOR_PREFIX) :])

@@ -8,7 +8,7 @@ import shlex
 from dnslb.errors import InvalidValue
 
 EXEC = "exec"
-OK, WARNING, CRITICAL = 0, 1, 2
+EXIT_OK, EXIT_WARNING, EXIT_CRITICAL = 0, 1, 2
 """The exit codes of Nagios plugins.
 
 Any other code means that the plugin could not run its check.

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from dnslb.errors import InvalidValue, require_one_of
-from dnslb.model.fingerprint import record
+from dnslb.model.fingerprint import fingerprint_fields
 
 Method = Literal["GET", "HEAD", "OPTIONS", "POST"]
 METHODS: tuple[Method, ...] = ("GET", "HEAD", "OPTIONS", "POST")
@@ -46,7 +46,7 @@ class SourcedValue:
 
     def fingerprint(self) -> str:
         """Return the text that digests hash, without the value, which may be a secret."""
-        return record("Sourced", {"source": self.source})
+        return fingerprint_fields("Sourced", {"source": self.source})
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,7 +107,7 @@ class HttpOptions:
         }
         if self.client_certificate is not None:
             fields["client_certificate"] = self.client_certificate
-        return record("HttpOptions", fields)
+        return fingerprint_fields("HttpOptions", fields)
 
     @property
     def text(self) -> str:
@@ -117,5 +117,5 @@ class HttpOptions:
     @property
     def body_regex(self) -> str | None:
         """The regular expression to search for in the response body; None if none is configured."""
-        is_expression = self.body.startswith(REGEX_PREFIX)
-        return self.body.removeprefix(REGEX_PREFIX) if is_expression else None
+        is_regex = self.body.startswith(REGEX_PREFIX)
+        return self.body.removeprefix(REGEX_PREFIX) if is_regex else None

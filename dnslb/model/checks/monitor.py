@@ -14,7 +14,7 @@ from dnslb.model.checks.exec_check import EXEC, command_argv, split_exec_url
 from dnslb.model.checks.http_options import ClientCertificate, HttpOptions, SourcedValue
 from dnslb.model.checks.service_protocols import ROLES, SERVICES, Role, Service
 from dnslb.model.cname import CnameCheck, is_target, to_target
-from dnslb.model.fingerprint import digest_of, record
+from dnslb.model.fingerprint import digest_of, fingerprint_fields
 
 Protocol = Literal["tcp", "http", "https", "dns", "tls", "ping", "exec", "none"]
 
@@ -35,7 +35,7 @@ DEFAULT_PATH = "/healthz"
 _URL = re.compile(
     r"(?P<protocol>[a-z]+)://(?P<host>\[[^\]]*\]|[^/:\[\]]+)(:(?P<port>\d+))?(?P<path>/.*)?"
 )
-_MAYBE_LOGIN = (
+_LOGIN_IN_URL_ERROR = (
     "invalid endpoint (not shown, because it contains an @ and may include a password): "
     'expected protocol://address:port; for a login, set user = "NAME" and password = '
     '"file:PATH" in the [lb."..."] table'
@@ -50,8 +50,8 @@ def to_address(text: str) -> str:
     """Return ``text`` as a canonical IPv4 or IPv6 address, or raise `InvalidValue`."""
     try:
         address = ipaddress.ip_address(text)
-    except ValueError as e:
-        raise InvalidValue(f"{text!r} is not an IPv4 or IPv6 address") from e
+    except ValueError as error:
+        raise InvalidValue(f"{text!r} is not an IPv4 or IPv6 address") from error
     if isinstance(address, ipaddress.IPv6Address) and address.scope_id is not None:
         raise InvalidValue(f"{text!r} has an IPv6 scope id, which cannot be published in DNS")
     return str(address)
@@ -247,7 +247,7 @@ class Monitor:
             fields["proxy_protocol"] = self.proxy_protocol
         if self.cname is not None:
             fields["cname"] = self.cname
-        return record("Monitor", fields)
+        return fingerprint_fields("Monitor", fields)
 
     @classmethod
     def from_url(
@@ -258,23 +258,23 @@ class Monitor:
         ``may_run`` allows ``exec://`` URLs. Never set it for a URL received over the network.
         ``may_resolve`` allows a host name with a final dot, as the check of a CNAME target has.
         """
-        read_host = to_host if may_resolve else to_address
+        parse_host = to_host if may_resolve else to_address
         try:
             if not url.startswith(f"{EXEC}:"):
-                return cls._from_url(url, read_host, options)
+                return cls._from_url(url, parse_host, options)
             if not may_run:
                 raise InvalidValue("exec checks are allowed only in the local configuration")
             host, port, command = split_exec_url(url)
-            return cls(EXEC, read_host(host), port, command, **options)  # type: ignore[arg-type]
+            return cls(EXEC, parse_host(host), port, command, **options)  # type: ignore[arg-type]
         except InvalidValue:
             if "@" in url:
                 # Drop the original exception, whose message may quote a password.
-                raise InvalidValue(_MAYBE_LOGIN) from None
+                raise InvalidValue(_LOGIN_IN_URL_ERROR) from None
             raise
 
     @classmethod
     def _from_url(
-        cls, url: str, read_host: Callable[[str], str], options: dict[str, object]
+        cls, url: str, parse_host: Callable[[str], str], options: dict[str, object]
     ) -> Monitor:
         match = _URL.fullmatch(url)
         protocol, separator, _ = url.partition("://")
@@ -297,7 +297,7 @@ class Monitor:
         return cls(
             # Use the constant, so that all monitors share one string object.
             protocol=PROTOCOLS[PROTOCOLS.index(protocol)],
-            host=read_host(host),
+            host=parse_host(host),
             port=int((match["port"] or "0")[:6]),
             path=match["path"] or "",
             **options,  # type: ignore[arg-type]
@@ -354,8 +354,8 @@ class Monitor:
         role = () if self.role is None else ((self.role, self.password),)
         proxy = (self.proxy_protocol,) if self.proxy_protocol else ()
         cname_fields = () if self.cname is None else (self.cname,)
-        newer = (*hold_fields, *http_fields, *exit_codes, *script, *role, *proxy, *cname_fields)
-        return digest_of((*base_fields, self.rise, self.fall, *newer), 6).hex()
+        extras = (*hold_fields, *http_fields, *exit_codes, *script, *role, *proxy, *cname_fields)
+        return digest_of((*base_fields, self.rise, self.fall, *extras), 6).hex()
 
     @property
     def is_go_compatible(self) -> bool:

@@ -24,17 +24,17 @@ ORIGIN_HEADERS = (
 )
 """A regular expression for the names of all headers that this module looks at."""
 
-_CACHE_STATUS = re.compile(r"x-.*cache.*|(cf-)?cache-status")
-_APPLICATION_CACHES = ("x-drupal-", "x-nextjs-", "x-symfony-", "x-rack-")
+_CACHE_HEADER = re.compile(r"x-.*cache.*|(cf-)?cache-status")
+_APP_CACHE_PREFIXES = ("x-drupal-", "x-nextjs-", "x-symfony-", "x-rack-")
 """The header prefixes of caches that run inside the application, so that a hit does reach it."""
 # Matches the cache statuses that show that a cache stores this page. That includes EXPIRED and
 # REVALIDATED, although those requests did reach the application.
-_CACHED_STATUS = re.compile(
+_CACHE_HIT_PATTERN = re.compile(
     r"(?<![a-z-])(hit|stale|updating|expired|revalidated)(?![a-z])", re.IGNORECASE
 )
 _STALE_PATTERN = re.compile(r"(?<![a-z=-])stale(?![a-z-])|\bhit;.*\bttl=-", re.IGNORECASE)
-_SECONDS = re.compile(r"0*[1-9][0-9]*")
-_ETAG = re.compile(r'(?:W/)?"([0-9a-z-]{1,64}?)(?:-(?:gzip|br|zstd))?"')
+_POSITIVE_AGE_PATTERN = re.compile(r"0*[1-9][0-9]*")
+_ETAG_PATTERN = re.compile(r'(?:W/)?"([0-9a-z-]{1,64}?)(?:-(?:gzip|br|zstd))?"')
 _DEFAULT_PAGE = re.compile(
     rb"<hr><center>(nginx|openresty)[^<]*</center>"
     rb"|<address>Apache[^<]* Server at "
@@ -77,18 +77,18 @@ def passed_through_cache(headers: Mapping[str, str]) -> bool:
 
 def _cache_statuses(headers: Mapping[str, str]) -> Iterator[str]:
     for name, value in headers.items():
-        is_status = _CACHE_STATUS.fullmatch(name) and not name.endswith(("control", "key", "tags"))
-        if is_status and not name.startswith(_APPLICATION_CACHES):
+        is_status = _CACHE_HEADER.fullmatch(name) and not name.endswith(("control", "key", "tags"))
+        if is_status and not name.startswith(_APP_CACHE_PREFIXES):
             yield value
 
 
 def _is_cached(headers: Mapping[str, str]) -> bool:
     return (
         # Varnish sends "Age: 0" with everything that it forwards.
-        _SECONDS.fullmatch(headers.get("age", "")) is not None
+        _POSITIVE_AGE_PATTERN.fullmatch(headers.get("age", "")) is not None
         # On a hit, Varnish adds the id of the request that filled the cache.
         or len(headers.get("x-varnish", "").partition(",")[0].split()) == 2
-        or any(map(_CACHED_STATUS.search, _cache_statuses(headers)))
+        or any(map(_CACHE_HIT_PATTERN.search, _cache_statuses(headers)))
     )
 
 
@@ -99,21 +99,21 @@ def _is_file(headers: Mapping[str, str]) -> bool:
     (milliseconds) is deliberately not recognized, because there the application itself serves the
     file.
     """
-    etag = _ETAG.fullmatch(headers.get("etag", ""))
-    if etag is None or (modified_at := parse_http_date(headers.get("last-modified", ""))) is None:
+    match = _ETAG_PATTERN.fullmatch(headers.get("etag", ""))
+    if match is None or (modified_at := parse_http_date(headers.get("last-modified", ""))) is None:
         return False
-    tag = etag[1]
-    if re.fullmatch(r"[0-9a-f]+(-[0-9a-f]+){1,2}", tag):
-        numbers = [int(part, 16) for part in tag.split("-")]
+    etag_value = match[1]
+    if re.fullmatch(r"[0-9a-f]+(-[0-9a-f]+){1,2}", etag_value):
+        numbers = [int(part, 16) for part in etag_value.split("-")]
         # A static file's ETag contains its modification time. nginx writes the time in seconds,
         # then the size; Apache writes the size, then the time in microseconds.
         if numbers[0] == modified_at or numbers[-1] // 10**6 == modified_at:
             return True
     # Caddy's ETag is the time in seconds or nanoseconds, in base 36, directly followed by the size.
-    digits = tag.partition("-")[0]
+    digits = etag_value.partition("-")[0]
     return any(
-        len(digits) >= length and int(digits[:length], 36) // per_second == modified_at
-        for length, per_second in ((6, 1), (12, 10**9))
+        len(digits) >= length and int(digits[:length], 36) // ticks_per_second == modified_at
+        for length, ticks_per_second in ((6, 1), (12, 10**9))
     )
 
 

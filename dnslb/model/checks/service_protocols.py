@@ -13,7 +13,7 @@ Service = Literal["imap", "ldap", "mqtt", "mysql", "postgres", "redis", "smtp", 
 SERVICES: tuple[Service, ...] = get_args(Service)
 Role = Literal["primary", "replica"]
 ROLES: tuple[Role, ...] = get_args(Role)
-SMTP_GREETING_S = 10.0
+SMTP_GREETING_TIMEOUT_S = 10.0
 """How long an SMTP check without a configured timeout may wait for the greeting.
 
 Mail servers delay it on purpose to catch spam bots, Postfix's postscreen by 6 s.

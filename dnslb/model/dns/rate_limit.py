@@ -51,17 +51,17 @@ class CallLimits:
     calls_per_record: int = 0
     """The API calls per added, changed or removed record; 0 if one call changes them all."""
 
-    def write_cost(self, read_calls: int, records: int) -> Cost:
-        """Return the rate limit cost of a write that changes ``records`` records.
+    def write_cost(self, read_calls: int, record_count: int) -> Cost:
+        """Return the rate limit cost of a write that changes ``record_count`` records.
 
         A write also reads the zone, and ``read_calls`` is the number of API calls that one read
         takes.
         """
-        write_calls = max(1, self.calls_per_record * records)
+        write_calls = max(1, self.calls_per_record * record_count)
         return Cost(self.reads_per_write * read_calls + write_calls, writes=1)
 
 
-class _Bucket:
+class _TokenBucket:
     """A token bucket for a share of one rate limit.
 
     The burst plus the refill over one window equals that share.
@@ -73,7 +73,7 @@ class _Bucket:
         self.token_s = limit.window_s / (limit.calls * share * (1 - _BURST_SHARE))
         self.full_mono = -math.inf
 
-    def tokens(self, cost: Cost) -> int:
+    def tokens_for(self, cost: Cost) -> int:
         return cost.writes if self._writes_only else cost.calls
 
 
@@ -85,43 +85,43 @@ class RoutineBudget:
     """
 
     def __init__(self, limits: CallLimits | None, share: float = LEADER_SHARE) -> None:
-        self._buckets = [_Bucket(limit, share) for limit in (limits.limits if limits else ())]
+        self._buckets = [_TokenBucket(limit, share) for limit in (limits.limits if limits else ())]
 
     @classmethod
-    def for_probes(cls, limits: CallLimits | None, followers: int) -> RoutineBudget:
+    def for_probes(cls, limits: CallLimits | None, follower_count: int) -> RoutineBudget:
         """Return the API call budget that each follower may spend on probing the DNS provider.
 
-        The share for probes is divided equally among ``followers`` instances.
+        The share for probes is divided equally among ``follower_count`` instances.
         """
-        return cls(limits, PROBE_SHARE / max(followers, 1))
+        return cls(limits, PROBE_SHARE / max(follower_count, 1))
 
-    def ready_mono(self, cost: Cost, reserve: float = 0.0) -> float:
+    def ready_mono(self, cost: Cost, reserve_fraction: float = 0.0) -> float:
         """Return the earliest monotonic time at which the budget allows an operation of this
         ``cost``.
 
-        ``reserve`` is the fraction of the burst allowance that must be left afterwards. If the cost
-        exceeds the usable burst allowance, the budget must first stay unused for long enough to
-        cover the excess.
+        ``reserve_fraction`` is the fraction of the burst allowance that must be left afterwards. If
+        the cost exceeds the usable burst allowance, the budget must first stay unused for long
+        enough to cover the excess.
         """
         return max(
             (
-                bucket.full_mono + (tokens - bucket.burst * (1 - reserve)) * bucket.token_s
+                bucket.full_mono + (tokens - bucket.burst * (1 - reserve_fraction)) * bucket.token_s
                 for bucket in self._buckets
-                if (tokens := bucket.tokens(cost))
+                if (tokens := bucket.tokens_for(cost))
             ),
             default=-math.inf,
         )
 
-    def fits_burst(self, calls: int) -> bool:
-        """Return whether a full budget allows ``calls`` calls at once."""
-        return all(bucket.tokens(Cost(calls)) <= bucket.burst for bucket in self._buckets)
+    def fits_burst(self, call_count: int) -> bool:
+        """Return whether a full budget allows ``call_count`` calls at once."""
+        return all(bucket.tokens_for(Cost(call_count)) <= bucket.burst for bucket in self._buckets)
 
     def interval_s(self, cost: Cost) -> float:
         """Return the seconds that the budget needs to refill by ``cost``."""
-        return max((b.tokens(cost) * b.token_s for b in self._buckets), default=0.0)
+        return max((b.tokens_for(cost) * b.token_s for b in self._buckets), default=0.0)
 
-    def spend(self, cost: Cost, mono: float) -> None:
+    def spend(self, cost: Cost, now_mono: float) -> None:
         """Charge ``cost`` to the budget. A negative cost refunds an overestimate."""
         for bucket in self._buckets:
-            if tokens := bucket.tokens(cost):
-                bucket.full_mono = max(bucket.full_mono, mono) + tokens * bucket.token_s
+            if tokens := bucket.tokens_for(cost):
+                bucket.full_mono = max(bucket.full_mono, now_mono) + tokens * bucket.token_s

@@ -16,7 +16,7 @@ from dnslb.model.dns.rate_limit import CallLimits
 from dnslb.model.dns.readiness import Blocker
 from dnslb.model.dns.wildcards import Wildcard
 from dnslb.model.election.lease import FencingToken
-from dnslb.model.fingerprint import fingerprint, record
+from dnslb.model.fingerprint import fingerprint, fingerprint_fields
 from dnslb.model.names import is_within
 
 
@@ -31,7 +31,7 @@ class RRsetKey(NamedTuple):
 
     def fingerprint(self) -> str:
         """Return the text that the ids of plans and changes hash."""
-        return record("RRsetKey", {"name": self.name, "rtype": self.rtype})
+        return fingerprint_fields("RRsetKey", {"name": self.name, "rtype": self.rtype})
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,7 +133,7 @@ class Change:
     reason: str
     cause: Cause
     empties_because: str | None = None
-    """Why the RRset may be deleted. `Plan.check` rejects a deletion that gives no reason."""
+    """Why the RRset may be deleted. `Plan.validate` rejects a deletion that gives no reason."""
     renews: bool = False
     """Whether the RRset is rewritten unchanged, to increment the zone's serial or as a test write.
     """
@@ -150,7 +150,7 @@ class Change:
         return _value_difference(self.after, self.before)
 
     @property
-    def withdrawn(self) -> tuple[str, ...]:
+    def withdrawals(self) -> tuple[str, ...]:
         return _value_difference(self.before, self.after)
 
     def is_applied_in(self, rrset: RRset | None) -> bool:
@@ -198,11 +198,11 @@ class Plan:
 
     def subset(self, keys: Collection[RRsetKey]) -> Plan:
         """Return the plan with only the changes of ``keys``. It keeps the whole plan's id."""
-        subplan = replace(self, changes=tuple(one for one in self.changes if one.key in keys))
+        subplan = replace(self, changes=tuple(c for c in self.changes if c.key in keys))
         vars(subplan)["id"] = self.id
         return subplan
 
-    def check(self, owned_names: Collection[str]) -> None:
+    def validate(self, owned_names: Collection[str]) -> None:
         """Validate the plan just before it is sent, or raise `PlanRefused`.
 
         Every change must be to one of ``owned_names`` within the zone, have valid addresses, and
@@ -274,9 +274,9 @@ class WriteReceipt:
 class PartlyWritten(OutcomeUnknown):
     """A write that consists of several calls has left out some of its RRsets."""
 
-    def __init__(self, unwritten: Mapping[RRsetKey, ProviderError | None]) -> None:
-        super().__init__(next(filter(None, unwritten.values()), "a failover went first"))
-        self.rrset_errors = unwritten
+    def __init__(self, rrset_errors: Mapping[RRsetKey, ProviderError | None]) -> None:
+        super().__init__(next(filter(None, rrset_errors.values()), "a failover went first"))
+        self.rrset_errors = rrset_errors
         """For each of those RRsets, the error of its own call; None if it was not sent."""
         self.receipt: WriteReceipt | None = None
         """The receipt for the other RRsets, if there are any."""
@@ -344,13 +344,13 @@ class WriteOutcome:
     exceptions: tuple[tuple[Failure, tuple[RRsetKey, ...]], ...] = ()
     """The RRsets that were not sent or failed differently, grouped by their failure."""
 
-    def parts(self) -> list[WriteOutcome]:
+    def split_by_result(self) -> list[WriteOutcome]:
         """Split the outcome into one for each result, beginning with ``result``."""
         if not self.exceptions:
             return [self]
         remaining_keys = self.plan.keys.difference(*(keys for _, keys in self.exceptions))
         groups = ((self.result, remaining_keys), *self.exceptions)
-        return [WriteOutcome(self.plan.subset(set(keys)), one, self.took_s) for one, keys in groups]
+        return [WriteOutcome(self.plan.subset(set(keys)), res, self.took_s) for res, keys in groups]
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,7 +20,7 @@ class Wildcard:
     rtypes: tuple[str, ...]
     """The record types that exist at the wildcard name, sorted; never empty."""
 
-    def branch(self, name: str) -> str:
+    def top_ancestor(self, name: str) -> str:
         """Return ``name`` or its ancestor that is directly below the wildcard's parent domain.
 
         For ``*.example.org`` and ``a.b.example.org``, this is ``b.example.org``. Once a record
@@ -37,7 +37,7 @@ class Wildcard:
 
         It does unless the name would lose a type, or names beside it would stop resolving.
         """
-        return self.branch(name) == name and not self.lost_rtypes(created_rtypes)
+        return self.top_ancestor(name) == name and not self.lost_rtypes(created_rtypes)
 
 
 def wildcards_above(name: str, zone: str) -> list[str]:
@@ -62,13 +62,13 @@ def find_wildcards(
     existing_names = {ancestor for owner in rtypes for ancestor in ancestors(owner, zone)}
     wildcards = {}
     for name in absent_names:
-        owner = _source_of_synthesis(name, zone, existing_names)
+        owner = _applicable_wildcard_name(name, zone, existing_names)
         if owner and (served_rtypes := rtypes.get(owner, set()) - SIGNING_TYPES):
             wildcards[name] = Wildcard(owner, tuple(sorted(served_rtypes)))
     return wildcards
 
 
-def _source_of_synthesis(name: str, zone: str, existing_names: Container[str]) -> str | None:
+def _applicable_wildcard_name(name: str, zone: str, existing_names: Container[str]) -> str | None:
     """Return the only wildcard that may answer: the one at the closest ancestor that exists."""
-    missing = [ancestor for ancestor in ancestors(name, zone) if ancestor not in existing_names]
-    return f"*.{missing[-1].partition('.')[2]}" if missing else None
+    new_names = [ancestor for ancestor in ancestors(name, zone) if ancestor not in existing_names]
+    return f"*.{new_names[-1].partition('.')[2]}" if new_names else None

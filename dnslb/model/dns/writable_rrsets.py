@@ -11,4 +11,4 @@ def failover_rrsets(lb: LoadBalancer) -> set[RRsetKey]:
     """Return the CNAME of ``lb``, or an RRset for each address family that it may publish."""
     if lb.policy.is_cname:
         return {RRsetKey(lb.name, CNAME)}
-    return {RRsetKey(lb.name, rtype_of(one)) for one in (*lb.addresses, *lb.policy.fallback)}
+    return {RRsetKey(lb.name, rtype_of(addr)) for addr in (*lb.addresses, *lb.policy.fallback)}

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 EPOCH_MAX = 10**18 - 1
 """The largest epoch that fits into a marker."""
-_RUN = re.compile(r"r([1-9][0-9]{0,8})\..+")
+_RUN_NONCE_PATTERN = re.compile(r"r([1-9][0-9]{0,8})\..+")
 UNOWNED_EPOCH = 0
 """The epoch in an ownership marker that an operator's command wrote.
 
@@ -18,9 +18,9 @@ Any instance with the marker's owner id may replace such a marker.
 """
 
 
-def next_epoch(wall: float, *known_epochs: int) -> int:
-    """Return an epoch greater than all ``known_epochs`` and at least the Unix time ``wall``."""
-    return max(int(wall), *(epoch + 1 for epoch in known_epochs))
+def next_epoch(now_wall: float, *known_epochs: int) -> int:
+    """Return an epoch greater than all ``known_epochs`` and at least the Unix time ``now_wall``."""
+    return max(int(now_wall), *(epoch + 1 for epoch in known_epochs))
 
 
 class FencingToken(NamedTuple):
@@ -52,26 +52,26 @@ class Takeover:
     """
 
 
-def next_run_nonce(runs: Sequence[str], random_text: str) -> str:
+def next_run_nonce(run_nonces: Sequence[str], random_text: str) -> str:
     """Return the nonce for a single instance's next run: a sequence number plus ``random_text``."""
-    run_number = _run_number(runs[-1]) if runs else None
+    run_number = _run_number(run_nonces[-1]) if run_nonces else None
     return f"r{(run_number or 0) + 1}.{random_text}"
 
 
-def is_earlier_run(nonce: str, runs: Collection[str]) -> bool:
-    """Return whether ``nonce`` belongs to one of ``runs`` or to a run that preceded them.
+def is_earlier_run(nonce: str, nonces: Collection[str]) -> bool:
+    """Return whether ``nonce`` belongs to one of ``nonces`` or to a run that preceded them.
 
-    ``runs`` holds the nonces of the latest runs that used a state directory. Nonces of older
+    ``nonces`` holds the nonces of the latest runs that used a state directory. Nonces of older
     releases have no sequence number and count as earlier.
     """
-    if nonce in runs:
+    if nonce in nonces:
         return True
     run_number = _run_number(nonce)
-    return run_number is None or run_number < min(filter(None, map(_run_number, runs)), default=0)
+    return run_number is None or run_number < min(filter(None, map(_run_number, nonces)), default=0)
 
 
 def _run_number(nonce: str) -> int | None:
-    match = _RUN.fullmatch(nonce)
+    match = _RUN_NONCE_PATTERN.fullmatch(nonce)
     return int(match[1]) if match else None
 
 

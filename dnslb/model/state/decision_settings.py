@@ -23,12 +23,12 @@ from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.balancers.provider_suffix_rules import Naming, naming_for
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.dns.records import Capabilities
-from dnslb.model.fingerprint import record
+from dnslb.model.fingerprint import fingerprint_fields
 from dnslb.model.names import lookup_by_zone, plain_name, provider_in, qualify_name
 
 # Import these only for type checking, so that `dnslb check` does not load msgspec.
 if TYPE_CHECKING:
-    from dnslb.model.state.stored_state import Member
+    from dnslb.model.state.stored_state import LbAddress
 
 DriftPolicy = Literal["restore", "report", "hold"]
 DRIFT_POLICIES: tuple[DriftPolicy, ...] = ("restore", "report", "hold")
@@ -60,7 +60,7 @@ class GuardSettings:
             "window_s": self.window_s,
             "total_from": self.total_from,
         }
-        return record("GuardSettings", fields)
+        return fingerprint_fields("GuardSettings", fields)
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,7 +147,7 @@ class Settings:
             raise InvalidValue(f"more than {AGENTS_MAX} agents are configured")
         require_one_of("drift", self.drift, DRIFT_POLICIES)
 
-    def with_discovered(self, targets: DiscoveredTargets, checks: AutoChecks) -> Settings:
+    def with_discovery(self, targets: DiscoveredTargets, checks: AutoChecks) -> Settings:
         """Return these settings with discovered endpoints and names, and auto-detected checks."""
         lbs = with_auto_checks(
             with_discovered_endpoints(self.loadbalancers, targets, self._endpoint_cache),
@@ -220,18 +220,18 @@ class Settings:
         return lbs_by_monitor
 
     @cached_property
-    def site_sizes(self) -> Mapping[str, int]:
+    def site_address_counts(self) -> Mapping[str, int]:
         """The number of addresses per site; empty if sites are unused.
 
         Addresses that have no site are counted under "".
         """
-        sizes = Counter(lb.sites.get(a, "") for lb in self.loadbalancers for a in lb.addresses)
+        sizes = Counter(lb.site_by_ip.get(a, "") for lb in self.loadbalancers for a in lb.addresses)
         return sizes if sizes.keys() - {""} else {}
 
-    def site_of(self, member: Member) -> str:
+    def site_of(self, member: LbAddress) -> str:
         """Return the site of a (load balancer, address) pair, or "" if it has none."""
         lb = self.by_name.get(member[0])
-        return "" if lb is None else lb.sites.get(member[1], "")
+        return "" if lb is None else lb.site_by_ip.get(member[1], "")
 
     def with_provider_naming(self, old_naming: Naming, locations: Mapping[str, str]) -> Settings:
         """Return these settings with an ``@provider`` suffix on the load balancer names that need
@@ -266,22 +266,22 @@ class Settings:
     @cached_property
     def _providers_by_zone(self) -> dict[str, list[ProviderSettings]]:
         """The providers of each zone; the key "" covers all zones that are not listed."""
-        providers: dict[str, list[ProviderSettings]] = {}
+        providers_by_zone: dict[str, list[ProviderSettings]] = {}
         for provider in self.providers:
             for zone in provider.zones or ("",):
-                providers.setdefault(zone, []).append(provider)
-        return providers
+                providers_by_zone.setdefault(zone, []).append(provider)
+        return providers_by_zone
 
     @cached_property
     def _zone_holders(self) -> dict[str, ProviderSettings]:
         """A map from each zone to the provider whose names have no ``@provider`` suffix."""
-        holders = {}
+        provider_by_zone = {}
         for zone in {*self._providers_by_zone, *self.naming}:
             providers = lookup_by_zone(zone, self._providers_by_zone) or []
             if (holder := lookup_by_zone(zone, self.naming)) is not None:
                 providers = [provider for provider in providers if provider.name == holder.provider]
-            holders[zone] = providers[0] if len(providers) == 1 else NO_PROVIDER
-        return holders
+            provider_by_zone[zone] = providers[0] if len(providers) == 1 else NO_PROVIDER
+        return provider_by_zone
 
     def provider_of(self, name: str) -> ProviderSettings:
         """Return the provider responsible for a zone or name, or `NO_PROVIDER`.
@@ -301,8 +301,8 @@ class Settings:
 
     def display_name(self, lb: str, subject: str) -> str:
         """Name an override's subject in messages; one that is not configured keeps its id."""
-        names = self.by_name[lb].display_names if lb in self.by_name else {}
-        return names.get(subject) or subject.removesuffix(".")
+        display_names = self.by_name[lb].display_names if lb in self.by_name else {}
+        return display_names.get(subject) or subject.removesuffix(".")
 
     def unambiguous_name(self, name: str) -> str:
         """Return ``name`` in the form that selects only its own provider in an operator command."""

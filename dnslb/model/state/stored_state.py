@@ -21,7 +21,7 @@ from dnslb.model.state.notified_incidents import Incident
 
 UNCONFIRMED_MAX = 4
 """The maximum number of earlier unconfirmed writes that are remembered per RRset."""
-Member = tuple[str, str]
+LbAddress = tuple[str, str]
 """A published address: (load balancer, address)."""
 
 
@@ -115,7 +115,7 @@ class WithdrawalWindow:
     age_s: float
     base: Mapping[str, int]
     """The number of addresses that each load balancer had published when the window opened."""
-    withdrawn: frozenset[Member] = frozenset()
+    withdrawn: frozenset[LbAddress] = frozenset()
     """The addresses withdrawn since the window opened."""
 
 
@@ -155,11 +155,11 @@ class GuardMemory:
 
     window: WithdrawalWindow | None = None
     held: Mapping[RRsetKey, HeldWithdrawals] = field(default_factory=dict)
-    flaps: Mapping[Member, Flaps] = field(default_factory=dict)
+    flaps: Mapping[LbAddress, Flaps] = field(default_factory=dict)
     episodes: int = 0
-    lost: Mapping[Member, float] = field(default_factory=dict)
+    lost: Mapping[LbAddress, float] = field(default_factory=dict)
     """Seconds since each address was withdrawn for failing its health checks."""
-    kept_out: frozenset[Member] = frozenset()
+    kept_out: frozenset[LbAddress] = frozenset()
     """The addresses that were withdrawn as unhealthy and need approval to be republished."""
 
 
@@ -222,7 +222,7 @@ class RecordDecisions:
             locations = {z: digest for z, digest in {**locations, **self.places}.items() if digest}
         naming = checkpoint.naming
         if self.naming:
-            naming = {z: one for z, one in {**naming, **self.naming}.items() if one is not None}
+            naming = {z: h for z, h in {**naming, **self.naming}.items() if h is not None}
         return replace(checkpoint, owned=rrsets, guard=self.guard, places=locations, naming=naming)
 
 
@@ -264,7 +264,7 @@ class RecordAutoChecks:
 
     def apply(self, checkpoint: Checkpoint) -> Checkpoint:
         checks = {**checkpoint.ways, **self.ways}
-        return replace(checkpoint, ways={n: one for n, one in checks.items() if one is not None})
+        return replace(checkpoint, ways={n: c for n, c in checks.items() if c is not None})
 
 
 StateChange = (

@@ -114,12 +114,12 @@ class StatusAlert(NamedTuple):
         severity: Severity,
         kind: Kind,
         subject: str,
-        sentence: str,
+        message: str,
         next_step: str,
         facts: AlertFacts = NO_FACTS,
     ) -> StatusAlert:
         """Create an alert without a start time; the alert list fills that in."""
-        return cls(severity, kind, subject, 0.0, sentence, next_step, facts=facts)
+        return cls(severity, kind, subject, 0.0, message, next_step, facts=facts)
 
 
 def worst_severity(severities: Iterable[Severity]) -> Severity:
@@ -168,7 +168,7 @@ class EndpointView(NamedTuple):
     """
     asks: str = ""
     """For an auto-detected check, the URL that it requests, written as a client would enter it."""
-    others: tuple[int, ...] = ()
+    other_indexes: tuple[int, ...] = ()
     """For an auto-detected check, the indexes of the address's other monitors."""
     omission: str = ""
     """Why the address is not selected although it is healthy; otherwise ""."""
@@ -218,7 +218,7 @@ class DownAddress(NamedTuple):
     site: str
     endpoints: int
     """The number of endpoints that have this address."""
-    at_mono: float
+    last_up_mono: float
     """When the address was last up; -inf if it has been down since monitoring began."""
     published: bool
     """Whether the address is still in DNS."""
@@ -258,7 +258,7 @@ class LoadBalancerView:
     awaited: tuple[str, ...] = ()
     """New addresses whose health has been unknown for too long; removed ones stay in DNS meanwhile.
     """
-    unserved: bool = False
+    is_unserved: bool = False
     """Whether clients cannot resolve the records published here; ``sentence`` explains why."""
     down_count: int = 0
     """The number of endpoints whose address is voted down."""
@@ -278,7 +278,7 @@ class LoadBalancerView:
     owned_ttl: int | None = None
     """The TTL that dnslb last wrote or adopted; it differs from ``ttl`` after an external edit."""
     explanation: str = ""
-    """Why ``desired`` was selected. This is also ``sentence``, unless ``unserved`` is set."""
+    """Why ``desired`` was selected. This is also ``sentence``, unless ``is_unserved`` is set."""
     ignored_cordons: str = ""
     """Which cordoned Kubernetes nodes stay in DNS, and why; "" if none does."""
     last_resorts: tuple[str, ...] = ()
@@ -389,7 +389,7 @@ class ZoneView:
     """Whether no name server gives a usable response."""
     unconfirmed_names: frozenset[str] = frozenset()
     """The names with a write whose outcome is unknown, so that their records may still change."""
-    proxied: frozenset[str] = frozenset()
+    proxied_lbs: frozenset[str] = frozenset()
     """The names behind the DNS service's proxy, whose records no DNS query can verify."""
     not_serving: tuple[str, ...] = ()
     """The entries of ``unasked`` whose servers respond, but do not serve the zone."""
@@ -546,10 +546,10 @@ class Status:
         A name without ``@provider`` selects that name at all providers.
         """
         base_name = plain_name(query)
-        same_name = (name for name in names if plain_name(name) == base_name)
-        return [name for name in same_name if query in name_spellings(name, self.provider_of(name))]
+        matches = (name for name in names if plain_name(name) == base_name)
+        return [name for name in matches if query in name_spellings(name, self.provider_of(name))]
 
-    def pauses_on(self, zone: str | None, lb: str) -> list[Pause]:
+    def pauses_covering(self, zone: str | None, lb: str) -> list[Pause]:
         """Return the pauses that cover a load balancer, widest scope first."""
         pauses = self.operator.pauses
         scopes = covering_scopes(self.provider_of(zone or ""), zone, lb) if pauses else ()

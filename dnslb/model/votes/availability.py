@@ -47,9 +47,9 @@ class AvailabilityStats:
     covers_since: float | None = None
     """When the state was first recorded."""
     state: VerdictState | None = None
-    """The current state, which began at ``since``."""
-    since: float = 0.0
-    out_since: float | None = None
+    """The current state, which began at ``state_since_wall``."""
+    state_since_wall: float = 0.0
+    outage_since: float | None = None
     """When the current outage began; None if there is none."""
     _outage_s: float = 0.0
 
@@ -60,7 +60,7 @@ class AvailabilityStats:
         return self.up_s / known_s if known_s else None
 
     @property
-    def withdrawal_s(self) -> float | None:
+    def median_withdrawal_s(self) -> float | None:
         """The median time from failure to withdrawal; None if there were no withdrawals."""
         from statistics import median  # noqa: PLC0415 - it takes 0.5 MB, and is rarely needed
 
@@ -68,7 +68,7 @@ class AvailabilityStats:
 
     def record_transition(self, state: VerdictState | None, wall: float) -> None:
         """Record a transition to ``state``, crediting the elapsed time to the previous state."""
-        elapsed_s = max(0.0, wall - self.since)
+        elapsed_s = max(0.0, wall - self.state_since_wall)
         match self.state:
             case "up":
                 self.up_s += elapsed_s
@@ -81,10 +81,10 @@ class AvailabilityStats:
             case None:
                 pass
         if state == "up":
-            self.out_since = None
-        elif state == "down" and self.out_since is None:
+            self.outage_since = None
+        elif state == "down" and self.outage_since is None:
             self.outages += 1
-            self.out_since, self._outage_s = wall, 0.0
+            self.outage_since, self._outage_s = wall, 0.0
         if self.covers_since is None and state is not None:
             self.covers_since = wall
-        self.state, self.since = state, wall
+        self.state, self.state_since_wall = state, wall

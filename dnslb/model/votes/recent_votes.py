@@ -90,8 +90,8 @@ class RecentVotes:
         """
         if monitors is self.monitors:
             return self
-        index_of, missing_index = self.monitors.index_of, len(self.monitors)
-        indexes = [index_of.get(monitor, missing_index) for monitor in monitors.monitors]
+        index_by_monitor, missing_index = self.monitors.index_of, len(self.monitors)
+        indexes = [index_by_monitor.get(monitor, missing_index) for monitor in monitors.monitors]
         reindex_cache: dict[bytes, bytes] = {b"": b""}
 
         def reindex(votes: bytes) -> bytes:
@@ -123,9 +123,9 @@ class RecentVotes:
 
         Each agent has one row per minute, followed by one row for its current votes.
         """
-        size = len(self.monitors)
+        monitor_count = len(self.monitors)
         rows = [row for name, past in self.history.items() for row in (*past, self.votes[name])]
-        return b"".join([row.ljust(size, b"\0") for row in rows])
+        return b"".join([row.ljust(monitor_count, b"\0") for row in rows])
 
     @cached_property
     def _levels_cache(self) -> dict[bytes, MinuteLevels]:
@@ -136,15 +136,15 @@ class RecentVotes:
         return {}
 
     def _to_levels(self, history: bytes) -> MinuteLevels:
-        span = MINUTES + 1
-        agents = {
+        stride = MINUTES + 1
+        levels_by_agent = {
             name: "".join([_level_char(history[i : i + 1]) for i in range(start, start + MINUTES)])
-            for start, name in zip(count(0, span), self.history)
+            for start, name in zip(count(0, stride), self.history)
         }
-        combined_levels = "".join([_level_char(history[i::span]) for i in range(span)])
+        combined_levels = "".join([_level_char(history[i::stride]) for i in range(stride)])
         levels = combined_levels.lstrip(UNKNOWN_LEVEL) or UNKNOWN_LEVEL
-        run = self.minute + 2 - len(levels), levels.rstrip(levels[-1]) + levels[-1]
-        return MinuteLevels(combined_levels[:MINUTES], agents, run)
+        level_series = self.minute + 2 - len(levels), levels.rstrip(levels[-1]) + levels[-1]
+        return MinuteLevels(combined_levels[:MINUTES], levels_by_agent, level_series)
 
 
 def _merge_votes(votes: bytes, other_votes: bytes) -> bytes:

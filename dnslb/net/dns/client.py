@@ -53,9 +53,9 @@ async def query_tcp(address: str, port: int, request: DnsRequest) -> DnsResponse
     """
     stream = await trio.open_tcp_stream(address, port)
     try:
-        messages = MessageStream(stream)
-        await messages.send([request.wire])
-        wire = await messages.receive()
+        message_stream = MessageStream(stream)
+        await message_stream.send([request.wire])
+        wire = await message_stream.receive()
         await wait_turn(len(wire) // _RECORD_BYTES_MIN)
         return parse_response(wire, request, ignore_trailing=True)
     finally:

@@ -13,15 +13,15 @@ INLINE_RECORDS_MAX = 100
 _PARSE_LOCK = trio.lowlevel.RunVar[trio.Lock]("line")
 
 
-async def wait_turn(records: int) -> None:
-    """Wait for a turn to process ``records`` DNS records.
+async def wait_turn(record_count: int) -> None:
+    """Wait for a turn to process ``record_count`` DNS records.
 
     For large counts, only one caller proceeds per event loop iteration. For small counts, this
     returns immediately and is not a checkpoint.
     """
-    if records <= INLINE_RECORDS_MAX:
+    if record_count <= INLINE_RECORDS_MAX:
         return
-    line = _PARSE_LOCK.get(trio.Lock())
-    _PARSE_LOCK.set(line)
-    async with line:
+    lock = _PARSE_LOCK.get(trio.Lock())
+    _PARSE_LOCK.set(lock)
+    async with lock:
         pass  # Passing through the lock admits one caller per event loop iteration.

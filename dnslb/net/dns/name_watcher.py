@@ -33,10 +33,10 @@ T = TypeVar("T")
 class LookupFailed(SourceError):
     """A DNS lookup got no usable response. The caller puts the queried name before the message."""
 
-    def __init__(self, sentence: str, hosts_entries: tuple[Any, ...] = ()) -> None:
-        super().__init__(sentence)
+    def __init__(self, message: str, hosts_entries: tuple[Any, ...] = ()) -> None:
+        super().__init__(message)
         # Fallback records from ``/etc/hosts``, used as long as no other record is known.
-        self.listed = hosts_entries
+        self.hosts_entries = hosts_entries
 
 
 class SrvRecord(NamedTuple):
@@ -89,8 +89,8 @@ class _PresenceStats:
             return
         self.hits, self.misses = self.hits + 1, self.misses + self.miss_streak
         self.miss_streak, self.is_removed = 0, False
-        share = min(1.0, RESPONSE_WINDOW / (self.hits + self.misses))
-        self.hits, self.misses = self.hits * share, self.misses * share
+        decay_factor = min(1.0, RESPONSE_WINDOW / (self.hits + self.misses))
+        self.hits, self.misses = self.hits * decay_factor, self.misses * decay_factor
 
 
 class RecordTracker(Generic[T]):
@@ -130,25 +130,27 @@ class RecordTracker(Generic[T]):
     def known(self) -> tuple[T, ...]:
         return tuple(record for record, stats in self._presence.items() if not stats.is_removed)
 
-    async def records(self) -> tuple[T, ...]:
+    async def poll_records(self) -> tuple[T, ...]:
         """Return all known records, querying again first if the last response has expired."""
         if self._clock.now().mono >= self.due_mono:
             self.problem = ""
             try:
                 result = await self._lookup()
             except LookupFailed as error:
-                result = LookupResult[T](error.listed if set(self.known) <= {*error.listed} else ())
+                result = LookupResult[T](
+                    error.hosts_entries if set(self.known) <= {*error.hosts_entries} else ()
+                )
                 self.problem = "" if result.records else str(error)
             else:
                 self.problem = "" if result.records else "has no records"
             if result.records:
                 await wait_turn(len(result.records))
-                self._add(result)
+                self._update_presence(result)
             ttl_s = min(max(TTL_S_MIN, result.ttl_s), TTL_S_MAX)
             self.due_mono = self._clock.now().mono + ttl_s
         return self.known
 
-    def _add(self, result: LookupResult[T]) -> None:
+    def _update_presence(self, result: LookupResult[T]) -> None:
         records = set(result.records)
         for record in result.records:
             self._presence.setdefault(record, _PresenceStats())
@@ -160,9 +162,9 @@ class RecordTracker(Generic[T]):
             if stats.miss_streak >= MISSES_TO_REMOVE and not stats.is_removed:
                 chance = max(baseline, _omission_probability([stats])) ** stats.miss_streak
                 stats.is_removed = chance < CHANCE_THRESHOLD or self._is_down(record)
-        absentees = [s for s in self._presence.values() if s.miss_streak and not s.is_removed]
+        missing_stats = [s for s in self._presence.values() if s.miss_streak and not s.is_removed]
         capacity = max(RECORDS_MAX - len(records), 0)
-        for stats in sorted(absentees, key=lambda entry: entry.miss_streak)[capacity:]:
+        for stats in sorted(missing_stats, key=lambda entry: entry.miss_streak)[capacity:]:
             stats.is_removed = True
         # Keep the statistics of a record for a while after it is considered removed. If the record
         # reappears, that shows that the server sometimes omits records that still exist.

@@ -26,14 +26,14 @@ class ResolvConf:
     """
 
     servers: tuple[str, ...] = (LOCAL_SERVER,)
-    search: tuple[str, ...] = ()
+    search_list: tuple[str, ...] = ()
     ndots: int = 1
     timeout_s: float = 2.0
     attempts: int = 2
     rotate: bool = False
     uses_tcp: bool = False
 
-    def candidates(self, name: str) -> tuple[str, ...]:
+    def candidate_names(self, name: str) -> tuple[str, ...]:
         """Expand ``name`` with the search domains; return the names to query in order, without
         trailing dots.
 
@@ -41,7 +41,7 @@ class ResolvConf:
         """
         if name.endswith("."):
             return (name[:-1],)
-        search_names = [f"{name}.{domain}".removesuffix(".") for domain in self.search]
+        search_names = [f"{name}.{domain}".removesuffix(".") for domain in self.search_list]
         has_dots = name.count(".") >= self.ndots
         ordered_names = dict.fromkeys([name, *search_names] if has_dots else [*search_names, name])
         return tuple(candidate for candidate in ordered_names if len(candidate) <= _NAME_LENGTH_MAX)
@@ -59,7 +59,7 @@ def read_resolv_conf(path: str = "/etc/resolv.conf") -> ResolvConf:
 def parse_resolv_conf(text: str, host_name: str) -> ResolvConf:
     servers: list[str] = []
     domain = host_name.partition(".")[2]
-    search = [domain] if domain else []
+    search_domains = [domain] if domain else []
     options: list[str] = []
     for line in text.splitlines():
         keyword, *values = line.split() or [""]
@@ -68,14 +68,14 @@ def parse_resolv_conf(text: str, host_name: str) -> ResolvConf:
         if keyword == "nameserver" and is_ip_address(values[0]):
             servers.append(values[0])
         elif keyword == "search":
-            search = values
+            search_domains = values
         elif keyword == "domain":
-            search = values[:1]
+            search_domains = values[:1]
         elif keyword == "options":
             options += values
     conf = ResolvConf(
         servers=tuple(servers) or (LOCAL_SERVER,),
-        search=tuple(suffix.removeprefix(".").removesuffix(".") for suffix in search),
+        search_list=tuple(suffix.removeprefix(".").removesuffix(".") for suffix in search_domains),
         rotate="rotate" in options,
         uses_tcp="use-vc" in options,
     )

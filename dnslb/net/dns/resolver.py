@@ -28,7 +28,7 @@ from dnslb.net.dns.wire import (
     DnsResponse,
     decode_name,
     encode_name,
-    query,
+    encode_query,
 )
 
 T = TypeVar("T")
@@ -83,7 +83,7 @@ class SystemResolver:
         """
         conf = self._explicit_conf or read_resolv_conf()
 
-        async def find(candidate: str) -> LookupResult[str]:
+        async def look_up_candidate(candidate: str) -> LookupResult[str]:
             return await self._find_addresses(conf, candidate)
 
         # Unlike the C library, prefer DNS: hosts files often list addresses that only this host can
@@ -94,7 +94,7 @@ class SystemResolver:
             if not _is_unusable(ipaddress.ip_address(address))
         )
         try:
-            result = await self._search(conf, name, find)
+            result = await self._try_search_list(conf, name, look_up_candidate)
         except LookupFailed as error:
             raise LookupFailed(str(error), hosts_entries) from error
         return result if result.records else LookupResult(hosts_entries)
@@ -150,7 +150,7 @@ class SystemResolver:
     async def find_services(self, name: str) -> LookupResult[SrvRecord]:
         conf = self._explicit_conf or read_resolv_conf()
 
-        async def find(candidate: str) -> LookupResult[SrvRecord]:
+        async def look_up_candidate(candidate: str) -> LookupResult[SrvRecord]:
             # Try TCP first: SRV responses are large, and over UDP Consul silently omits records
             # that do not fit.
             result = await self._query(conf, candidate, "SRV", (_TCP, _EDNS, _PLAIN_UDP))
@@ -161,7 +161,7 @@ class SystemResolver:
             records = tuple(sorted(srv for srv in services if srv.host not in ("", ".")))
             return LookupResult(records, result.ttl)
 
-        return await self._search(conf, name, find)
+        return await self._try_search_list(conf, name, look_up_candidate)
 
     async def find_name_servers(self, zone: str) -> tuple[str, ...]:
         """Return the zone's NS host names, or nothing if it does not exist.
@@ -186,17 +186,17 @@ class SystemResolver:
             zone = zone.partition(".")[2]
         return "", ()
 
-    async def _search(
-        self, conf: ResolvConf, name: str, find: Callable[[str], Awaitable[LookupResult[T]]]
+    async def _try_search_list(
+        self, conf: ResolvConf, name: str, lookup: Callable[[str], Awaitable[LookupResult[T]]]
     ) -> LookupResult[T]:
         """Return the records of the first search-list expansion of ``name`` that has any."""
         failure: LookupFailed | None = None
         last_result = LookupResult[T](())
-        for candidate in conf.candidates(name):
+        for candidate in conf.candidate_names(name):
             if isinstance(failure, _LookupTimeout) and candidate != name:
                 continue
             try:
-                result = await find(candidate)
+                result = await lookup(candidate)
             except LookupFailed as error:
                 if candidate == self._last_resolved_name:
                     # Do not try the next search domain, which could yield someone else's host.
@@ -245,7 +245,7 @@ class SystemResolver:
                 for server in tuple(servers):
                     # Without EDNS, some servers (such as Consul) return only a subset of the
                     # records.
-                    wire = query(
+                    wire = encode_query(
                         name, rtype, secrets.randbits(16), recursion=True, edns=transport == _EDNS
                     )
                     with trio.move_on_after(conf.timeout_s):
@@ -311,14 +311,14 @@ def _follow_cnames(response: DnsResponse, name: str, rtype: str) -> _ResolvedRec
 
 async def _format_addresses(rdatas: list[bytes]) -> list[str]:
     """Format A and AAAA record data as addresses. Raises `LookupFailed` for an unroutable one."""
-    texts: list[str] = []
+    addresses: list[str] = []
     for start in range(0, len(rdatas), RECORDS_PER_SLICE):
         await wait_turn(len(rdatas))
         for ip in map(ipaddress.ip_address, rdatas[start : start + RECORDS_PER_SLICE]):
             if _is_unusable(ip):
                 raise LookupFailed(f"resolves to the unroutable address {ip}")
-            texts.append(str(ip))
-    return texts
+            addresses.append(str(ip))
+    return addresses
 
 
 def _to_service(rdata: bytes) -> SrvRecord:

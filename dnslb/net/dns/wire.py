@@ -40,7 +40,7 @@ _OPCODE, UPDATE = 0x7800, 5 << 11
 ANSWER, AUTHORITY = 1, 2
 
 HEADER = struct.Struct("!6H")
-RECORD = struct.Struct("!HHIH")
+RECORD_HEADER = struct.Struct("!HHIH")
 QUESTION_STRUCT = struct.Struct("!HH")
 _TTL_MAX = 0x7FFF_FFFF
 """The largest valid TTL. Larger values are treated as 0 (RFC 2181 8)."""
@@ -93,16 +93,16 @@ def encode_name(name: str) -> bytes:
 
     try:
         return dns.name.from_text(name).to_wire() or b""
-    except dns.exception.DNSException as e:
-        raise ValueError(str(e)) from e
+    except dns.exception.DNSException as error:
+        raise ValueError(str(error)) from error
 
 
 def decode_name(wire: bytes) -> str:
     """Decode an uncompressed wire-format name into text, without the trailing dot."""
     labels, offset = [], 0
-    while size := wire[offset]:
-        labels.append(wire[offset + 1 : offset + 1 + size])
-        offset += size + 1
+    while label_length := wire[offset]:
+        labels.append(wire[offset + 1 : offset + 1 + label_length])
+        offset += label_length + 1
     if _PLAIN_LABEL.fullmatch(b"".join(labels)):
         return b".".join(labels).decode("ascii")
     import dns.name  # noqa: PLC0415 - lazy: hardly any name needs it
@@ -119,22 +119,22 @@ def decompress_name(
     `IndexError` if the name is malformed.
     """
     start = offset
-    parts: list[bytes] = []
-    while size := message[offset]:
-        if size >= 0xC0:
-            target = (size & 0x3F) << 8 | message[offset + 1]
+    labels: list[bytes] = []
+    while label_length := message[offset]:
+        if label_length >= 0xC0:
+            target = (label_length & 0x3F) << 8 | message[offset + 1]
             # Allow only backward pointers, to a limited depth, to rule out loops (RFC 1035 4.1.4).
             if target >= start or depth > _POINTERS_MAX:
                 raise BadMessage("a name in the response has an invalid compression pointer")
             tail = suffixes.get(target)
             if tail is None:
                 tail = suffixes[target] = decompress_name(message, target, suffixes, depth + 1)[0]
-            return (_join_labels(parts, tail) if parts else tail), offset + 2
-        if size > 63:
+            return (_join_labels(labels, tail) if labels else tail), offset + 2
+        if label_length > 63:
             raise BadMessage("a name in the response is malformed")
-        parts.append(message[offset : offset + size + 1])
-        offset += size + 1
-    return _join_labels(parts, b"\0"), offset + 1
+        labels.append(message[offset : offset + label_length + 1])
+        offset += label_length + 1
+    return _join_labels(labels, b"\0"), offset + 1
 
 
 def _join_labels(labels: list[bytes], tail: bytes) -> bytes:
@@ -199,7 +199,7 @@ class DnsRequest:
         return self.wire[HEADER.size : self.wire.index(0, HEADER.size) + 1]
 
 
-def query(
+def encode_query(
     name: str,
     rtype: str,
     message_id: int,
@@ -207,19 +207,19 @@ def query(
     *,
     recursion: bool = False,
     edns: bool = False,
-    dnssec: bool = False,
+    dnssec_ok: bool = False,
 ) -> bytes:
     """Encode a DNS query.
 
-    ``recursion`` sets the RD flag. ``edns`` allows larger UDP responses (RFC 6891), and ``dnssec``
-    requests the zone's DNSSEC signatures (only with ``edns``).
+    ``recursion`` sets the RD flag. ``edns`` allows larger UDP responses (RFC 6891), and
+    ``dnssec_ok`` requests the zone's DNSSEC signatures (only with ``edns``).
     """
     wire = encode_name(name) + QUESTION_STRUCT.pack(RTYPES[rtype], rclass)
     flags = _RECURSION_DESIRED if recursion else 0
     if not edns:
         return HEADER.pack(message_id, flags, 1, 0, 0, 0) + wire
-    option = b"\0" + RECORD.pack(_OPT, PAYLOAD_MAX, dnssec << 15, 0)
-    return HEADER.pack(message_id, flags, 1, 0, 0, 1) + wire + option
+    opt_record = b"\0" + RECORD_HEADER.pack(_OPT, PAYLOAD_MAX, dnssec_ok << 15, 0)
+    return HEADER.pack(message_id, flags, 1, 0, 0, 1) + wire + opt_record
 
 
 _TSIG_CLASS_AND_TTL = b"\0\xff\0\0\0\0"
@@ -229,22 +229,22 @@ _NO_ERROR = b"\0\0\0\0"
 _TSIG_ERRORS = {16: "BADSIG", 17: "BADKEY", 18: "BADTIME", 22: "BADTRUNC"}
 
 
-def sign(wire: bytes, signer: Signer | None, wall: float) -> DnsRequest:
+def sign(wire: bytes, signer: Signer | None, now_s: float) -> DnsRequest:
     """Append a TSIG record to a message (RFC 8945 4.2, 4.3.3), or leave it unsigned if there is no
     key.
 
-    ``wall`` is the current Unix time, which the server compares with its own.
+    ``now_s`` is the current Unix time, which the server compares with its own.
     """
     if signer is None:
         return DnsRequest(wire)
     name, algorithm = signer.name, signer.algorithm
-    time_fields = int(wall).to_bytes(6, "big") + FUDGE_S.to_bytes(2, "big")
+    time_fields = int(now_s).to_bytes(6, "big") + FUDGE_S.to_bytes(2, "big")
     signed_data = wire + name + _TSIG_CLASS_AND_TTL + algorithm + time_fields + _NO_ERROR
     mac = hmac.digest(signer.secret, signed_data, signer.digest)
     rdata = algorithm + time_fields + len(mac).to_bytes(2, "big") + mac + wire[:2] + _NO_ERROR
     count = int.from_bytes(wire[10:12], "big") + 1
-    record = name + RECORD.pack(_TSIG, ANY, 0, len(rdata)) + rdata
-    return DnsRequest(wire[:10] + count.to_bytes(2, "big") + wire[12:] + record, mac, signer, wall)
+    record = name + RECORD_HEADER.pack(_TSIG, ANY, 0, len(rdata)) + rdata
+    return DnsRequest(wire[:10] + count.to_bytes(2, "big") + wire[12:] + record, mac, signer, now_s)
 
 
 # ------------------------------------------------------------------------------------ answers
@@ -268,8 +268,8 @@ class Tsig(NamedTuple):
 class DnsMessageReader:
     """Parses a DNS message one record at a time.
 
-    ``tsig`` and the extended ``rcode`` are available only after all records have been read. ``end``
-    is the offset up to which the message has been parsed.
+    ``tsig`` and the extended ``rcode`` are available only after all records have been read.
+    ``end_offset`` is the offset up to which the message has been parsed.
     """
 
     def __init__(self, wire: bytes) -> None:
@@ -282,10 +282,10 @@ class DnsMessageReader:
             self.rcode = self.flags & 15
             offset = HEADER.size
             for _ in range(self._question_count):
-                offset = name_end(wire, offset) + QUESTION_STRUCT.size
-            self.end = offset
-        except (IndexError, struct.error) as e:
-            raise BadMessage("the response is malformed") from e
+                offset = name_end_offset(wire, offset) + QUESTION_STRUCT.size
+            self.end_offset = offset
+        except (IndexError, struct.error) as error:
+            raise BadMessage("the response is malformed") from error
 
     def check_is_response_to(self, request: DnsRequest, *, is_transfer: bool = False) -> None:
         """Raise `BadMessage` unless this message is a response to ``request``.
@@ -300,9 +300,9 @@ class DnsMessageReader:
             if self._question_count:
                 # Comparing bytes is safe: the first name is never compressed, and lower() does not
                 # change length bytes, which are below 64.
-                question = slice(HEADER.size, self.end)
-                echoed_bytes, sent = self.wire[question], request.wire[question]
-                is_same = echoed_bytes.lower() == sent.lower() and echoed_bytes[-4:] == sent[-4:]
+                question_slice = slice(HEADER.size, self.end_offset)
+                echoed_bytes, query = self.wire[question_slice], request.wire[question_slice]
+                is_same = echoed_bytes.lower() == query.lower() and echoed_bytes[-4:] == query[-4:]
                 is_match = self._question_count == 1 and is_same
                 self._rclass = int.from_bytes(echoed_bytes[-2:], "big")
             else:
@@ -312,31 +312,31 @@ class DnsMessageReader:
 
     def records(self) -> Iterator[Record]:
         """Yield the records of the answer and authority sections."""
-        wire, at, suffixes = self.wire, self.end, self._suffixes
-        *counts, additional_count = self._counts
+        wire, pos, suffixes = self.wire, self.end_offset, self._suffixes
+        *section_counts, additional_count = self._counts
         try:
-            for section, count in enumerate(counts, ANSWER):
-                for _ in range(count):
-                    owner, at = decompress_name(wire, at, suffixes)
-                    rtype, rclass, ttl, size = RECORD.unpack_from(wire, at)
+            for section, record_count in enumerate(section_counts, ANSWER):
+                for _ in range(record_count):
+                    owner, pos = decompress_name(wire, pos, suffixes)
+                    rtype, rclass, ttl, rdata_length = RECORD_HEADER.unpack_from(wire, pos)
                     if self._rclass not in (rclass, None):
                         raise BadMessage("the response has a record of an unexpected DNS class")
-                    start = at + RECORD.size
-                    at = start + size
-                    yield section, owner.lower(), rtype, ttl if ttl <= _TTL_MAX else 0, start, at
-            self._read_additional(at, additional_count)
-        except (IndexError, struct.error) as e:
-            raise BadMessage("the response is malformed") from e
-        if self.end > len(wire):
+                    start = pos + RECORD_HEADER.size
+                    pos = start + rdata_length
+                    yield section, owner.lower(), rtype, ttl if ttl <= _TTL_MAX else 0, start, pos
+            self._read_additional(pos, additional_count)
+        except (IndexError, struct.error) as error:
+            raise BadMessage("the response is malformed") from error
+        if self.end_offset > len(wire):
             raise BadMessage("the response is malformed")
 
-    def _read_additional(self, offset: int, count: int) -> None:
+    def _read_additional(self, offset: int, record_count: int) -> None:
         """Scan the additional section for the TSIG record and the extended rcode."""
         wire = self.wire
-        for remaining_count in range(count, 0, -1):
-            start, offset = offset, name_end(wire, offset)
-            rtype, rclass, ttl, size = RECORD.unpack_from(wire, offset)
-            offset += RECORD.size
+        for remaining_count in range(record_count, 0, -1):
+            start, offset = offset, name_end_offset(wire, offset)
+            rtype, rclass, ttl, rdata_length = RECORD_HEADER.unpack_from(wire, offset)
+            offset += RECORD_HEADER.size
             if rtype == _OPT:
                 self.rcode |= ttl >> 24 << 4
             elif rtype == _TSIG:
@@ -345,42 +345,42 @@ class DnsMessageReader:
                         "the response's TSIG signature is malformed or is not the last record"
                     )
                 owner = decompress_name(wire, start, {})[0]
-                self.tsig = Tsig(owner.lower(), start, offset, offset + size)
-            offset += size
-        self.end = offset
+                self.tsig = Tsig(owner.lower(), start, offset, offset + rdata_length)
+            offset += rdata_length
+        self.end_offset = offset
 
     def rdata(self, rtype: int, offset: int, end: int) -> bytes:
         """Validate and return a record's data, with any names in it decompressed."""
         wire = self.wire
         if end > len(wire):
             raise BadMessage("the response is malformed")
-        size = end - offset
+        rdata_length = end - offset
         if (layout := _RDATA_LAYOUTS.get(rtype)) is None:
-            if size == _ADDRESS_BYTES.get(rtype, size) and (
+            if rdata_length == _ADDRESS_BYTES.get(rtype, rdata_length) and (
                 rtype != TXT or _is_text(wire, offset, end)
             ):
                 return wire[offset:end]
             raise BadMessage("the response is malformed")
-        prefix_size, names, suffix_size = layout
+        prefix_size, name_count, suffix_size = layout
         parts = [wire[offset : offset + prefix_size]]
         offset += prefix_size
         try:
-            for _ in range(names):
+            for _ in range(name_count):
                 name, offset = decompress_name(wire, offset, self._suffixes)
                 parts.append(name)
-        except IndexError as e:
-            raise BadMessage("the response is malformed") from e
+        except IndexError as error:
+            raise BadMessage("the response is malformed") from error
         if offset + suffix_size != end:
             raise BadMessage("the response is malformed")
         return b"".join([*parts, wire[offset:end]])
 
 
-def name_end(wire: bytes, offset: int) -> int:
+def name_end_offset(wire: bytes, offset: int) -> int:
     """Return the offset just past the name at ``offset``. Raises `IndexError` if truncated."""
-    while size := wire[offset]:
-        if size >= 0xC0:
+    while label_length := wire[offset]:
+        if label_length >= 0xC0:
             return offset + 2
-        offset += size + 1
+        offset += label_length + 1
     return offset + 1
 
 
@@ -400,11 +400,11 @@ class TsigVerifier:
         self._signer = request.signer
         self._mac = request.mac
         self._signed_wall = request.signed_wall
-        self._context: hmac.HMAC | None = None
+        self._running_hmac: hmac.HMAC | None = None
         self._is_first = True
         self._unsigned_count = 0
 
-    def check(self, message: DnsMessageReader, *, is_last: bool = True) -> int | None:
+    def verify_message(self, message: DnsMessageReader, *, is_last: bool = True) -> int | None:
         """Verify the next message, whose records must already have been read.
 
         Returns the server's signing time, or None if the message is legitimately unsigned.
@@ -422,24 +422,24 @@ class TsigVerifier:
             raise BadMessage("the response is signed with an unknown key")
         if code := int.from_bytes(error[:2], "big"):
             raise TsigRejected(_TSIG_ERRORS.get(code, "TSIG error"))
-        count = int.from_bytes(wire[10:12], "big") - 1
-        signed_data = original_id + wire[2:10] + count.to_bytes(2, "big") + wire[12 : tsig.start]
+        arcount = int.from_bytes(wire[10:12], "big") - 1
+        signed_data = original_id + wire[2:10] + arcount.to_bytes(2, "big") + wire[12 : tsig.start]
         if self._is_first:
             signed_data += signer.name + _TSIG_CLASS_AND_TTL + signer.algorithm + times + error
         else:
             signed_data += times
-        if self._context is None:
+        if self._running_hmac is None:
             expected = hmac.digest(signer.secret, _pack_mac(self._mac) + signed_data, signer.digest)
         else:
-            self._context.update(signed_data)
-            expected = self._context.digest()
+            self._running_hmac.update(signed_data)
+            expected = self._running_hmac.digest()
         if algorithm != signer.algorithm or not hmac.compare_digest(expected, mac):
             raise BadMessage("the response's TSIG signature fails to verify")
-        signed_wall, fudge = int.from_bytes(times[:6], "big"), int.from_bytes(times[6:], "big")
+        signed_wall, fudge_s = int.from_bytes(times[:6], "big"), int.from_bytes(times[6:], "big")
         # Compare with the request's signing time: the local clock may have jumped since then.
-        if abs(signed_wall - self._signed_wall) > fudge:
+        if abs(signed_wall - self._signed_wall) > fudge_s:
             raise BadMessage("the response's TSIG timestamp is outside the allowed clock skew")
-        self._mac, self._context, self._is_first, self._unsigned_count = mac, None, False, 0
+        self._mac, self._running_hmac, self._is_first, self._unsigned_count = mac, None, False, 0
         return signed_wall
 
     def _add_unsigned(self, wire: bytes, signer: Signer, *, is_last: bool) -> None:
@@ -449,9 +449,9 @@ class TsigVerifier:
             raise NotSigned("the response is not signed")
         if is_last:
             raise NotSigned("the last message of the response is not signed")
-        if self._context is None:
-            self._context = hmac.new(signer.secret, _pack_mac(self._mac), signer.digest)
-        self._context.update(wire)
+        if self._running_hmac is None:
+            self._running_hmac = hmac.new(signer.secret, _pack_mac(self._mac), signer.digest)
+        self._running_hmac.update(wire)
 
 
 def _pack_mac(mac: bytes) -> bytes:
@@ -465,8 +465,8 @@ def _split_tsig_data(wire: bytes, tsig: Tsig) -> tuple[bytes, bytes, bytes, byte
         mac_at = offset + 10
         mac_end = mac_at + int.from_bytes(wire[mac_at - 2 : mac_at], "big")
         other_length = int.from_bytes(wire[mac_end + 4 : mac_end + 6], "big")
-    except IndexError as e:
-        raise BadMessage("the response's TSIG signature is malformed") from e
+    except IndexError as error:
+        raise BadMessage("the response's TSIG signature is malformed") from error
     if mac_end + 6 + other_length != tsig.end:
         raise BadMessage("the response's TSIG signature is malformed")
     times, original_id = wire[offset : offset + 8], wire[mac_end : mac_end + 2]
@@ -492,12 +492,12 @@ class DnsResponse(NamedTuple):
     signed_at: int | None = None
     """The server's TSIG signing time, or None if the request was unsigned."""
 
-    def find(self, name: str, rtype: int) -> ParsedRRset | None:
+    def find_rrset(self, name: str, rtype: int) -> ParsedRRset | None:
         """Return the answer section's RRset with this name and type, or None."""
         return self.find_by_owner(encode_name(name.lower()), rtype)
 
     def find_by_owner(self, owner: bytes, rtype: int) -> ParsedRRset | None:
-        """Return an RRset like `find`, given its owner in lowercase wire format."""
+        """Return an RRset like `find_rrset`, given its owner in lowercase wire format."""
         for rrset in self.answer:
             if rrset.rtype == rtype and rrset.owner == owner:
                 return rrset
@@ -516,20 +516,20 @@ def parse_response(
     """
     message = DnsMessageReader(wire)
     message.check_is_response_to(request)
-    ttls: dict[tuple[int, bytes, int], int] = {}
-    rdatas: dict[tuple[int, bytes, int], dict[bytes, None]] = {}
+    ttl_by_key: dict[tuple[int, bytes, int], int] = {}
+    rdatas_by_key: dict[tuple[int, bytes, int], dict[bytes, None]] = {}
     is_update = request.is_update
     for section, owner, rtype, ttl, start, end in message.records():
         if not is_update:
             key = section, owner, rtype
-            if ttl < ttls.setdefault(key, ttl):
-                ttls[key] = ttl
-            rdatas.setdefault(key, {})[message.rdata(rtype, start, end)] = None
-    signed_at = TsigVerifier(request).check(message)
-    if message.end != len(wire) and not ignore_trailing:
+            if ttl < ttl_by_key.setdefault(key, ttl):
+                ttl_by_key[key] = ttl
+            rdatas_by_key.setdefault(key, {})[message.rdata(rtype, start, end)] = None
+    signed_at = TsigVerifier(request).verify_message(message)
+    if message.end_offset != len(wire) and not ignore_trailing:
         raise BadMessage("the response has trailing bytes")
     sections: dict[int, list[ParsedRRset]] = {ANSWER: [], AUTHORITY: []}
-    for key, rrset_rdatas in rdatas.items():
-        sections[key[0]].append(ParsedRRset(key[1], key[2], ttls[key], tuple(rrset_rdatas)))
+    for key, rrset_rdatas in rdatas_by_key.items():
+        sections[key[0]].append(ParsedRRset(key[1], key[2], ttl_by_key[key], tuple(rrset_rdatas)))
     answer, authority = tuple(sections[ANSWER]), tuple(sections[AUTHORITY])
     return DnsResponse(message.flags, to_rcode(message.rcode), answer, authority, signed_at)

@@ -24,7 +24,7 @@ from dnslb.model.sanitize_text import single_line
 from dnslb.net.tls import describe_early_disconnect, describe_handshake_error, is_hang_up
 
 CLOSE_S_MAX = 1.0
-_HEADERS = {"User-Agent": f"dnslb/{__version__}", "Accept-Encoding": "identity"}
+_DEFAULT_HEADERS = {"User-Agent": f"dnslb/{__version__}", "Accept-Encoding": "identity"}
 # A long poll can be idle for a long time. TCP keepalive detects a dead server within 30 s.
 _KEEPALIVE_OPTIONS = [
     (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
@@ -51,17 +51,17 @@ class HttpFailure(DnslbError):
 
     def __init__(
         self,
-        sentence: str,
+        message: str,
         *,
         was_sent: bool = False,
-        partial: ClientResponse | None = None,
+        response: ClientResponse | None = None,
         by_proxy: bool = False,
     ) -> None:
-        super().__init__(sentence)
+        super().__init__(message)
         # Whether the server may have received all or part of the request.
         self.was_sent = was_sent
         # The part of the response that was received, if any.
-        self.response = partial
+        self.response = response
         # Whether the proxy refused the request or is misconfigured.
         self.by_proxy = by_proxy
 
@@ -81,7 +81,7 @@ class _StaleConnection(HttpFailure):
 class HttpClient:
     """An HTTP client with a connection pool for one service.
 
-    Without a TLS ``context``, no CA is trusted, which suffices for plain HTTP. Set
+    Without a TLS ``tls_context``, no CA is trusted, which suffices for plain HTTP. Set
     ``has_client_cert`` if the context has a client certificate, so that errors can mention it.
     ``proxy`` is the result of `proxy_for`. Idle connections are kept for ``idle_s_max`` seconds or,
     if that is None, until the server closes them.
@@ -89,7 +89,7 @@ class HttpClient:
 
     def __init__(
         self,
-        context: ssl.SSLContext | None = None,
+        tls_context: ssl.SSLContext | None = None,
         *,
         has_client_cert: bool = False,
         proxy: str | None = None,
@@ -97,19 +97,19 @@ class HttpClient:
         connect_s_max: float | None = None,
         idle_s_max: float | None = None,
     ) -> None:
-        self._context = context or ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self._tls_context = tls_context or ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self._has_client_cert = has_client_cert
-        self._proxy = proxy
+        self._proxy_url = proxy
         self._limits = httpx.Limits(max_connections=connections_max, keepalive_expiry=idle_s_max)
         self._timeout = httpx.Timeout(None, connect=connect_s_max, pool=connect_s_max)
         self._client: httpx.AsyncClient | None = None
 
-    async def set_tls_context(self, context: ssl.SSLContext) -> None:
+    async def set_tls_context(self, tls_context: ssl.SSLContext) -> None:
         """Switch to a TLS context with renewed certificates, closing all connections if it is a new
         one.
         """
-        if context is not self._context:
-            self._context = context
+        if tls_context is not self._tls_context:
+            self._tls_context = tls_context
             await self.aclose()
 
     async def aclose(self) -> None:
@@ -169,10 +169,10 @@ class HttpClient:
             exchange = HttpExchange(request, bytes_max, self._has_client_cert, may_connect, on_sent)
             return await self._send_once(exchange, head_s_max)
         missing_part = "response" if exchange.partial is None else "complete response"
-        raise exchange.failure(ResponseTimeout, f"no {missing_part} within {s_max:g} s")
+        raise exchange.make_error(ResponseTimeout, f"no {missing_part} within {s_max:g} s")
 
     async def _send_once(self, exchange: HttpExchange, head_s_max: float) -> ClientResponse:
-        async with self._run(exchange, head_s_max):
+        async with self._run_exchange(exchange, head_s_max):
             return await exchange.read_all()
 
     @asynccontextmanager
@@ -186,16 +186,16 @@ class HttpClient:
         `HttpFailure`.
         """
         exchange = HttpExchange(request, bytes_max, self._has_client_cert)
-        async with self._run(exchange, head_s_max):
+        async with self._run_exchange(exchange, head_s_max):
             yield exchange
 
     @asynccontextmanager
-    async def _run(self, exchange: HttpExchange, head_s_max: float) -> AsyncIterator[None]:
+    async def _run_exchange(self, exchange: HttpExchange, head_s_max: float) -> AsyncIterator[None]:
         try:
             with trio.move_on_after(head_s_max) as scope:
                 await exchange.begin(self._ensure_client())
             if scope.cancelled_caught:
-                raise exchange.failure(ResponseTimeout, f"no response within {head_s_max:g} s")
+                raise exchange.make_error(ResponseTimeout, f"no response within {head_s_max:g} s")
             yield
         finally:
             with trio.move_on_after(CLOSE_S_MAX, shield=True):
@@ -204,41 +204,41 @@ class HttpClient:
     def _ensure_client(self) -> httpx.AsyncClient:
         if self._client is None:
             self._client = httpx.AsyncClient(
-                transport=self._transport(),
-                headers=_HEADERS,
+                transport=self._build_transport(),
+                headers=_DEFAULT_HEADERS,
                 timeout=self._timeout,
                 trust_env=False,
                 follow_redirects=False,
             )
         return self._client
 
-    def _transport(self) -> httpx.AsyncHTTPTransport:
+    def _build_transport(self) -> httpx.AsyncHTTPTransport:
         proxy = None
         try:
-            if self._proxy is not None:
-                proxy_context = self._context if self._proxy.startswith("https:") else None
-                proxy = httpx.Proxy(self._proxy, ssl_context=proxy_context)
+            if self._proxy_url is not None:
+                proxy_context = self._tls_context if self._proxy_url.startswith("https:") else None
+                proxy = httpx.Proxy(self._proxy_url, ssl_context=proxy_context)
             # Without trust_env=False, httpx reads the proxy variables itself and fails on some
             # valid ones.
             return httpx.AsyncHTTPTransport(
-                verify=self._context,
+                verify=self._tls_context,
                 trust_env=False,
                 limits=self._limits,
                 proxy=proxy,
                 socket_options=_KEEPALIVE_OPTIONS,
             )
         except (httpx.InvalidURL, ValueError) as error:
-            sentence = "the proxy URL in the environment is invalid"
-            raise HttpFailure(sentence, by_proxy=True) from error
+            message = "the proxy URL in the environment is invalid"
+            raise HttpFailure(message, by_proxy=True) from error
         except ImportError as error:
-            sentence = (
+            message = (
                 "cannot use the SOCKS proxy set in the environment; install the Python package "
                 "socksio"
             )
-            raise HttpFailure(sentence, by_proxy=True) from error
+            raise HttpFailure(message, by_proxy=True) from error
 
 
-class _WouldConnect(Exception):
+class _NewConnectionNeeded(Exception):
     """The request needs a new connection, but the caller allowed only existing ones."""
 
 
@@ -279,10 +279,10 @@ class HttpExchange:
             return None
         return ClientResponse(self.status, self.headers, bytes(self._buffer))
 
-    def failure(
-        self, kind: type[HttpFailure], sentence: str, *, by_proxy: bool = False
+    def make_error(
+        self, error_type: type[HttpFailure], message: str, *, by_proxy: bool = False
     ) -> HttpFailure:
-        return kind(sentence, was_sent=self._is_sent, partial=self.partial, by_proxy=by_proxy)
+        return error_type(message, was_sent=self._is_sent, response=self.partial, by_proxy=by_proxy)
 
     async def begin(self, client: httpx.AsyncClient) -> None:
         """Send the request and wait for the response headers."""
@@ -296,7 +296,7 @@ class HttpExchange:
 
     async def read_all(self) -> ClientResponse:
         """Read the rest of the body, and return the response with all unconsumed data."""
-        while await self._receive():
+        while await self._receive_chunk():
             pass
         return ClientResponse(self.status, self.headers, bytes(self._buffer))
 
@@ -304,14 +304,14 @@ class HttpExchange:
         """Read the next line and return it without the newline, or None at the end of the body."""
         while (end := self._buffer.find(b"\n", self._scanned_bytes)) < 0:
             self._scanned_bytes = len(self._buffer)
-            if not await self._receive():
+            if not await self._receive_chunk():
                 return None
         line = bytes(self._buffer[:end])
         del self._buffer[: end + 1]
         self._scanned_bytes = 0
         return line
 
-    async def _receive(self) -> bool:
+    async def _receive_chunk(self) -> bool:
         """Buffer the next chunk of the body. Return False at the end of the body."""
         with self._translate_errors():
             chunk = await anext(self._chunks, None)
@@ -319,7 +319,7 @@ class HttpExchange:
             return False
         self._buffer += chunk
         if len(self._buffer) > self._bytes_max:
-            raise self.failure(ResponseTooLarge, f"the response exceeds {self._bytes_max} bytes")
+            raise self.make_error(ResponseTooLarge, f"the response exceeds {self._bytes_max} bytes")
         return True
 
     async def aclose(self) -> None:
@@ -342,7 +342,7 @@ class HttpExchange:
         step = event.partition(".")[2]
         if step == "connect_tcp.started":
             if not self._may_connect:
-                raise _WouldConnect
+                raise _NewConnectionNeeded
             self._has_connected = True
         elif step == "connect_tcp.complete":
             self._streams.append(info["return_value"])
@@ -362,18 +362,18 @@ class HttpExchange:
         """Convert httpx exceptions into `HttpFailure`."""
         try:
             yield
-        except _WouldConnect as error:
-            sentence = "the server closed the connection before the request was sent"
-            raise self.failure(HttpFailure, sentence) from error
+        except _NewConnectionNeeded as error:
+            message = "the server closed the connection before the request was sent"
+            raise self.make_error(HttpFailure, message) from error
         except httpx.TimeoutException as error:
-            limit_s = self._request.extensions["timeout"]["connect"]
-            raise self.failure(HttpFailure, f"no connection within {limit_s:g} s") from error
+            timeout_s = self._request.extensions["timeout"]["connect"]
+            raise self.make_error(HttpFailure, f"no connection within {timeout_s:g} s") from error
         except _REQUEST_ERRORS as error:
             is_stale = not self._has_connected and isinstance(error, _DISCONNECT_ERRORS)
-            tls = self._request.url.scheme == "https"
-            raise self.failure(
+            uses_tls = self._request.url.scheme == "https"
+            raise self.make_error(
                 _StaleConnection if is_stale else HttpFailure,
-                _describe_error(error, tls, self._has_client_cert),
+                _describe_error(error, uses_tls, self._has_client_cert),
                 by_proxy=isinstance(error, httpx.ProxyError),
             ) from error
 
@@ -387,7 +387,7 @@ _DISCONNECT_PHRASES = ("disconnected", "peer closed connection")
 _MESSAGE_LENGTH_MAX = 200
 
 
-def _describe_error(error: Exception, tls: bool, has_client_cert: bool) -> str:
+def _describe_error(error: Exception, uses_tls: bool, has_client_cert: bool) -> str:
     """Describe an httpx error for the operator.
 
     If a client certificate was presented over TLS, a disconnect may mean that the server rejected
@@ -405,15 +405,15 @@ def _describe_error(error: Exception, tls: bool, has_client_cert: bool) -> str:
             return "the host name cannot be resolved"
         elif isinstance(cause, OSError) and cause.errno not in _DISCONNECT_ERRNOS:
             return os.strerror(cause.errno or 0).lower()
-    if tls and isinstance(error, httpx.ConnectError):
+    if uses_tls and isinstance(error, httpx.ConnectError):
         hint = "; it may have rejected our certificate" if has_client_cert else ""
         return f"{describe_handshake_error(error, 'server')}{hint}"
     if not isinstance(error, httpx.RemoteProtocolError) or any(
         phrase in str(error) for phrase in _DISCONNECT_PHRASES
     ):
-        if tls and has_client_cert:
+        if uses_tls and has_client_cert:
             return describe_early_disconnect()
-        hint = "" if tls else "; it may expect https"
+        hint = "" if uses_tls else "; it may expect https"
         return f"the server closed the connection before completing its response{hint}"
     return _error_summary(error)
 

@@ -32,7 +32,7 @@ class ClientPresence:
     async def is_disconnected(self) -> bool:
         """Return whether the client is known to have closed the connection."""
         await trio.lowlevel.checkpoint()
-        if self._events() == select.POLLRDHUP and not self.sent_bytes and self._is_tcp():
+        if self._poll_events() == select.POLLRDHUP and not self.sent_bytes and self._is_tcp():
             self.sent_bytes, self._reset_due_mono = _RESPONSE_START, mono_s() + RESET_WAIT_S
             # Cancelling a write would break a TLS stream.
             with trio.move_on_after(RESET_WAIT_S, shield=True):
@@ -40,7 +40,7 @@ class ClientPresence:
                     await self._stream.send_all(self.sent_bytes)
                 except (trio.BrokenResourceError, trio.ClosedResourceError):
                     return True
-        while not self._events() & _HANGUP_EVENTS:
+        while not self._poll_events() & _HANGUP_EVENTS:
             if mono_s() >= self._reset_due_mono:
                 return False
             await trio.sleep(_POLL_INTERVAL_S)
@@ -55,7 +55,7 @@ class ClientPresence:
     def _is_tcp(self) -> bool:
         return self._socket is not None and self._socket.family != trio.socket.AF_UNIX
 
-    def _events(self) -> int:
+    def _poll_events(self) -> int:
         if (sock := self._socket) is None:
             return 0
         if sock.fileno() < 0:

@@ -18,8 +18,8 @@ JSON_MEDIA_TYPE = "application/json"
 EVENTS = "text/event-stream"
 
 # Matches a valid HTTP header name (a "token" in RFC 9110 5.6.2).
-_TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
-_VALUE = re.compile(r"[\x21-\x7e\x80-\xff](?:[\t\x20-\x7e\x80-\xff]*[\x21-\x7e\x80-\xff])?|")
+_HEADER_NAME_PATTERN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
+_HEADER_VALUE = re.compile(r"[\x21-\x7e\x80-\xff](?:[\t\x20-\x7e\x80-\xff]*[\x21-\x7e\x80-\xff])?|")
 # Handlers may not set these headers: the server controls framing and connection reuse.
 _FRAMING_HEADERS = frozenset({"connection", "content-length", "content-type", "transfer-encoding"})
 
@@ -28,14 +28,14 @@ class HttpError(Exception):
     """Raised by a handler to respond with an error status and a one-line message."""
 
     def __init__(
-        self, status: int, sentence: str = "", headers: tuple[tuple[str, str], ...] = ()
+        self, status: int, message: str = "", headers: tuple[tuple[str, str], ...] = ()
     ) -> None:
-        super().__init__(sentence or reason_phrase(status))
+        super().__init__(message or reason_phrase(status))
         self.status = status
         self.headers = headers
 
 
-async def _never() -> bool:
+async def _never_left() -> bool:
     return False
 
 
@@ -51,9 +51,9 @@ class ServerRequest:
     """The headers, with lowercase names. Repeated values are joined by ", " (RFC 9110 5.2)."""
     body: bytes = field(default=b"", repr=False)
     peer: PeerIdentity = PeerIdentity()
-    closing: trio.Event = field(default_factory=trio.Event, compare=False, repr=False)
+    stop_event: trio.Event = field(default_factory=trio.Event, compare=False, repr=False)
     """Set when the server shuts down; long-running handlers should then finish."""
-    has_left: Callable[[], Awaitable[bool]] = field(default=_never, compare=False, repr=False)
+    has_left: Callable[[], Awaitable[bool]] = field(default=_never_left, compare=False, repr=False)
     """Returns whether the client has gone. One that has only stopped sending is still there."""
 
     @property
@@ -68,10 +68,10 @@ class ServerRequest:
         Raises `HttpError` 400 if the query string is invalid or has more than 64 fields.
         """
         try:
-            found = parse_qs(self.query, keep_blank_values=True, errors="strict", max_num_fields=64)
+            query = parse_qs(self.query, keep_blank_values=True, errors="strict", max_num_fields=64)
         except ValueError as error:
             raise HttpError(400, "Invalid query string.") from error
-        return {name: values[-1] for name, values in found.items()}
+        return {name: values[-1] for name, values in query.items()}
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +96,7 @@ class Response:
         if self.status in {204, 304} and self.body != b"":
             raise ValueError(f"a response with status {self.status} must have no body")
         for name, value in (*self.headers, ("content-type", self.content_type)):
-            if not _TOKEN.fullmatch(name) or not _VALUE.fullmatch(value):
+            if not _HEADER_NAME_PATTERN.fullmatch(name) or not _HEADER_VALUE.fullmatch(value):
                 raise ValueError(f"not a header: {name!r}: {value!r}")
         for name, _value in self.headers:
             if name.lower() in _FRAMING_HEADERS:
@@ -114,7 +114,7 @@ class Response:
         return cls(status, sentence.encode() + b"\n", TEXT, headers)
 
     @classmethod
-    def events(cls, body: AsyncIterator[bytes], *, heartbeat_s: float) -> Response:
+    def event_stream(cls, body: AsyncIterator[bytes], *, heartbeat_s: float) -> Response:
         """Return a server-sent event stream with comments as heartbeats (HTML standard, 9.2.7)."""
         return cls(200, body, EVENTS, heartbeat=b":\n\n", heartbeat_s=heartbeat_s)
 

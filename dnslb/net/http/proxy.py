@@ -28,11 +28,11 @@ def proxy_for(url: str) -> str | None:
     proxies = getproxies()
     variable = scheme if proxies.get(scheme) else "all"
     proxy = proxies.get(variable, "").strip()
-    if not proxy or _is_direct(host.rstrip("."), port, proxies.get("no", "")):
+    if not proxy or _bypasses_proxy(host.rstrip("."), port, proxies.get("no", "")):
         return None
     if "://" not in proxy:
         proxy = f"http://{proxy}"
-    if not _is_usable(proxy):
+    if not _is_valid_proxy_url(proxy):
         raise ConfigError(
             f"{variable.upper()}_PROXY: expected a URL such as http://proxy.example.org:3128"
         )
@@ -50,7 +50,7 @@ def _parse_url(url: str) -> tuple[str, str, int]:
     raise ConfigError("expected a URL such as https://host/path")
 
 
-def _is_usable(proxy: str) -> bool:
+def _is_valid_proxy_url(proxy: str) -> bool:
     try:
         parts = urlsplit(proxy)
         # Encode the host as `getaddrinfo` will, where a failure would not be an OSError.
@@ -60,7 +60,7 @@ def _is_usable(proxy: str) -> bool:
     return is_valid and parts.scheme in _PROXY_SCHEMES and proxy.isprintable() and " " not in proxy
 
 
-def _is_direct(host: str, port: int, no_proxy: str) -> bool:
+def _bypasses_proxy(host: str, port: int, no_proxy: str) -> bool:
     """Return whether to bypass the proxy.
 
     Loopback addresses always do, as a proxy cannot reach them.
@@ -72,10 +72,10 @@ def _is_direct(host: str, port: int, no_proxy: str) -> bool:
     if host == "localhost" or (address is not None and address.is_loopback):
         return True
     for entry in no_proxy.lower().replace(",", " ").split():
-        name, only_port = _split_host_port(entry)
-        if only_port not in (None, port):
+        name, entry_port = _split_host_port(entry)
+        if entry_port not in (None, port):
             continue
-        if entry == "*" or (_is_in(address, name) if address else _matches_domain(host, name)):
+        if entry == "*" or (_in_network(address, name) if address else _matches_domain(host, name)):
             return True
     return False
 
@@ -94,7 +94,7 @@ def _split_host_port(entry: str) -> tuple[str, int | None]:
     return entry, None
 
 
-def _is_in(address: IPv4Address | IPv6Address, network: str) -> bool:
+def _in_network(address: IPv4Address | IPv6Address, network: str) -> bool:
     try:
         return address in ip_network(network, strict=False)
     except ValueError:

@@ -28,7 +28,7 @@ from dnslb.net.http.server_connection import (
     ServerState,
     Throttle,
 )
-from dnslb.net.listeners import PeerIdentity, read_peer
+from dnslb.net.listeners import PeerIdentity, read_peer_identity
 from dnslb.net.tls import describe_handshake_error
 
 _CLOSED_ERRORS = (trio.BrokenResourceError, trio.ClosedResourceError)
@@ -54,14 +54,14 @@ class HttpServer:
         on_refused: OnRefused = lambda kind, peer, sentence: None,
         throttle: Throttle | None = None,
     ) -> None:
-        self._service = ServerState(handler, limits, on_error, on_refused, throttle)
+        self._state = ServerState(handler, limits, on_error, on_refused, throttle)
         # Open connections by `PeerIdentity.limit_key`, in order of arrival.
         self._clients: dict[Hashable, dict[ClientState, None]] = {}
 
     @property
     def stats(self) -> HttpStats:
         """The server's live counters. Copy them if you need a snapshot."""
-        return self._service.stats
+        return self._state.stats
 
     async def serve(
         self,
@@ -72,16 +72,16 @@ class HttpServer:
         """Serve until `shutdown`, then close the listeners and let requests finish within the grace
         period.
         """
-        async with trio.open_nursery() as clients, trio.open_nursery() as acceptors:
-            acceptors.start_soon(self._accept, listeners, clients)
+        async with trio.open_nursery() as client_nursery, trio.open_nursery() as accept_nursery:
+            accept_nursery.start_soon(self._accept, listeners, client_nursery)
             task_status.started()
-            await self._service.closing.wait()
-            acceptors.cancel_scope.cancel()
+            await self._state.stop_event.wait()
+            accept_nursery.cancel_scope.cancel()
 
     async def _accept(
-        self, listeners: Sequence[trio.abc.Listener[trio.abc.Stream]], clients: trio.Nursery
+        self, listeners: Sequence[trio.abc.Listener[trio.abc.Stream]], nursery: trio.Nursery
     ) -> None:
-        await trio.serve_listeners(self.serve_stream, list(listeners), handler_nursery=clients)
+        await trio.serve_listeners(self.serve_stream, list(listeners), handler_nursery=nursery)
 
     def shutdown(self) -> None:
         """Stop accepting connections, close idle ones, and give running requests the grace period.
@@ -89,10 +89,10 @@ class HttpServer:
         Streaming handlers are notified through their request's ``closing`` event. Repeated calls
         have no effect.
         """
-        if self._service.closing.is_set():
+        if self._state.stop_event.is_set():
             return
-        self._service.closing.set()
-        deadline = mono_s() + self._service.limits.grace_s
+        self._state.stop_event.set()
+        deadline = mono_s() + self._state.limits.grace_s
         for clients in self._clients.values():
             for client in clients:
                 client.close_if_idle()
@@ -104,15 +104,15 @@ class HttpServer:
         """Serve one connection and then close it. Callers that accept connections themselves use
         this.
 
-        ``received`` holds bytes already read from the stream. ``peer`` overrides the identity read
-        from the stream. Exceptions caused by a client or a handler do not propagate.
+        ``received`` holds bytes already read from the stream. ``peer`` overrides the identity
+        read from the stream. Exceptions caused by a client or a handler do not propagate.
         """
-        service = self._service
+        server_state = self._state
         try:
-            initial_peer = peer or read_peer(stream)
+            initial_peer = peer or read_peer_identity(stream)
         except OSError:
             return await trio.aclose_forcefully(stream)  # The client has already disconnected.
-        client = ClientState(service, initial_peer)
+        client = ClientState(server_state, initial_peer)
         refusal = self._evict_if_full(client)
         if refusal is not None:
             client.report_rejection(refusal, "connection limit reached, and no connection is idle")
@@ -122,7 +122,7 @@ class HttpServer:
             with client.connection_scope:
                 if await self._handshake(client, stream, peer):
                     await HttpServerConnection(client, stream, received).run()
-                    await _close(stream, service.limits.linger_s)
+                    await _close_gracefully(stream, server_state.limits.linger_s)
             if client.connection_scope.cancelled_caught:
                 client.report_rejection(RejectionReason.GRACE_ENDED, "closed by server shutdown")
         except* Exception as group:  # noqa: BLE001  # one connection's fault ends one connection
@@ -143,9 +143,9 @@ class HttpServer:
             return True
         is_complete = False
         try:
-            with client.mark_idle(self._service.limits.handshake_s) as idle_scope:
+            with client.mark_idle(self._state.limits.handshake_s) as idle_scope:
                 await stream.do_handshake()
-                client.peer = peer or read_peer(stream)
+                client.peer = peer or read_peer_identity(stream)
                 is_complete = True
         except (*_CLOSED_ERRORS, OSError) as error:
             client.report_rejection(
@@ -162,27 +162,27 @@ class HttpServer:
 
     def _add_client(self, client: ClientState) -> None:
         self._clients.setdefault(client.limit_key, {})[client] = None
-        self._service.stats.open += 1
-        self._service.stats.accepted_connections += 1
-        if self._service.closing.is_set():
-            client.connection_scope.deadline = mono_s() + self._service.limits.grace_s
+        self._state.stats.open_conns += 1
+        self._state.stats.accepted_connections += 1
+        if self._state.stop_event.is_set():
+            client.connection_scope.deadline = mono_s() + self._state.limits.grace_s
 
     def _remove_client(self, client: ClientState) -> None:
         del self._clients[client.limit_key][client]
         if not self._clients[client.limit_key]:
             del self._clients[client.limit_key]
-        self._service.stats.open -= 1
+        self._state.stats.open_conns -= 1
 
     def _evict_if_full(self, client: ClientState) -> RejectionReason | None:
         """Evict an idle connection if a limit is reached.
 
         Return the limit that applies if none is idle.
         """
-        limits = self._service.limits
+        limits = self._state.limits
         account_clients = self._clients.get(client.limit_key, {})
         if len(account_clients) >= limits.connections_per_peer_max:
             return None if _evict_idle_client(account_clients) else RejectionReason.PEER_CONNECTIONS
-        if self._service.stats.open >= limits.connections_max:
+        if self._state.stats.open_conns >= limits.connections_max:
             by_size = sorted(self._clients.values(), key=len, reverse=True)
             return None if any(map(_evict_idle_client, by_size)) else RejectionReason.CONNECTIONS
         return None
@@ -212,7 +212,7 @@ async def _reject_busy(stream: trio.abc.Stream) -> None:
     await trio.aclose_forcefully(stream)
 
 
-async def _close(stream: trio.abc.Stream, limit_s: float) -> None:
+async def _close_gracefully(stream: trio.abc.Stream, timeout_s: float) -> None:
     """Close the stream cleanly, so that a TLS client knows that the response was not truncated."""
-    with trio.move_on_after(limit_s), contextlib.suppress(*_CLOSED_ERRORS):
+    with trio.move_on_after(timeout_s), contextlib.suppress(*_CLOSED_ERRORS):
         await stream.aclose()

@@ -96,23 +96,23 @@ class RequestRejected(HttpError):
 
     def __init__(
         self,
-        kind: RejectionReason,
+        reason: RejectionReason,
         status: int,
-        sentence: str,
+        message: str,
         headers: tuple[tuple[str, str], ...] = (),
     ) -> None:
-        super().__init__(status, sentence, headers)
-        self.kind = kind
+        super().__init__(status, message, headers)
+        self.reason = reason
 
 
 @dataclass(slots=True)
 class HttpStats:
     """An HTTP server's counters.
 
-    ``open`` and ``bodies_bytes`` are gauges; the rest are cumulative.
+    ``open_conns`` and ``bodies_bytes`` are gauges; the rest are cumulative.
     """
 
-    open: int = 0
+    open_conns: int = 0
     bodies_bytes: int = 0
     accepted_connections: int = 0
     requests: int = 0
@@ -139,14 +139,14 @@ class ServerState:
     on_refused: OnRefused
     throttle: Throttle | None
     stats: HttpStats = field(default_factory=HttpStats)
-    closing: trio.Event = field(default_factory=trio.Event)
+    stop_event: trio.Event = field(default_factory=trio.Event)
 
 
 class ClientState:
     """The server's record of one connection: its peer, idle state and cancel scopes."""
 
-    def __init__(self, service: ServerState, peer: PeerIdentity) -> None:
-        self.service = service
+    def __init__(self, server_state: ServerState, peer: PeerIdentity) -> None:
+        self.server_state = server_state
         self.peer = peer
         self.limit_key = peer.limit_key
         self.connection_scope = trio.CancelScope()
@@ -155,15 +155,16 @@ class ClientState:
         self._idle_scope: trio.CancelScope | None = None
 
     @contextlib.contextmanager
-    def mark_idle(self, limit_s: float) -> Iterator[trio.CancelScope]:
+    def mark_idle(self, timeout_s: float) -> Iterator[trio.CancelScope]:
         """Mark the connection as idle while the context is active, so that the server may close it.
 
-        The yielded scope is cancelled after ``limit_s`` seconds, or when `close_if_idle` is called.
+        The yielded scope is cancelled after ``timeout_s`` seconds, or when `close_if_idle` is
+        called.
         """
         now = mono_s()
-        with trio.CancelScope(deadline=now + limit_s) as scope:
+        with trio.CancelScope(deadline=now + timeout_s) as scope:
             self._idle_scope, self.idle_since = scope, now
-            if self.service.closing.is_set():
+            if self.server_state.stop_event.is_set():
                 scope.cancel()
             try:
                 yield scope
@@ -176,16 +177,16 @@ class ClientState:
             self._idle_scope.cancel()
             self._idle_scope = self.idle_since = None
 
-    def report_rejection(self, kind: RejectionReason, sentence: str) -> None:
+    def report_rejection(self, reason: RejectionReason, message: str) -> None:
         """Count and report a rejection."""
-        self.service.stats.rejections[kind] += 1
-        self.service.on_refused(kind, self.peer, sentence)
+        self.server_state.stats.rejections[reason] += 1
+        self.server_state.on_refused(reason, self.peer, message)
 
-    def report_error(self, kind: RejectionReason, error: Exception, activity: str) -> None:
+    def report_error(self, reason: RejectionReason, error: Exception, activity: str) -> None:
         """Count and report an exception, noting what the server was doing for which peer."""
         error.add_note(f"while {activity} for {self.peer}")
-        self.service.stats.rejections[kind] += 1
-        self.service.on_error(error)
+        self.server_state.stats.rejections[reason] += 1
+        self.server_state.on_error(error)
 
 
 Send = Callable[[bytes], Awaitable[None]]
@@ -225,9 +226,9 @@ async def send_stream(
 
     async def send_heartbeats() -> None:
         while True:
-            due_at = sender.last_send_at + heartbeat_s
-            if mono_s() < due_at:
-                await trio.sleep_until(due_at)
+            due_mono = sender.last_send_at + heartbeat_s
+            if mono_s() < due_mono:
+                await trio.sleep_until(due_mono)
             else:
                 await sender.send(heartbeat)
 
@@ -248,9 +249,9 @@ async def send_stream(
         if heartbeat:
             nursery.start_soon(heartbeat_until_failure)
         try:
-            async for item in body:
-                if item:  # Skip empty items, because an empty chunk would end a chunked response.
-                    await sender.send(item)
+            async for chunk in body:
+                if chunk:  # Skip empty items, because an empty chunk would end a chunked response.
+                    await sender.send(chunk)
             is_complete = True
         except Exception as error:  # noqa: BLE001  # raised again below, out of the nursery
             failures.append(error)
@@ -260,18 +261,18 @@ async def send_stream(
     return is_complete
 
 
-async def close_stream(body: AsyncIterator[bytes], limit_s: float) -> None:
-    """Close an async generator within ``limit_s`` seconds, even during cancellation."""
+async def close_stream(body: AsyncIterator[bytes], timeout_s: float) -> None:
+    """Close an async generator within ``timeout_s`` seconds, even during cancellation."""
     aclose = getattr(body, "aclose", None)
     if aclose is not None:
-        with trio.move_on_after(limit_s, shield=True):
+        with trio.move_on_after(timeout_s, shield=True):
             await aclose()
 
 
 READ_BYTES = 64 * 1024
 
 
-class Disconnected(Exception):
+class ClientDisconnected(Exception):
     """The client disconnected or is too slow, so no response can be sent.
 
     If the exception has a message, the server counts and reports the disconnect. Without one, it is
@@ -287,14 +288,14 @@ class HttpServerConnection:
     handlers and streams are counted and passed to ``on_error``. Upgrade requests are ignored, as
     RFC 9110 7.8 allows, and no Date header is sent (6.6.1).
 
-    ``received`` holds bytes that were read from the stream to detect the protocol.
+    ``prefix`` holds bytes that were read from the stream to detect the protocol.
     """
 
-    def __init__(self, client: ClientState, stream: trio.abc.Stream, received: bytes = b"") -> None:
+    def __init__(self, client: ClientState, stream: trio.abc.Stream, prefix: bytes = b"") -> None:
         self._client = client
-        self._service = client.service
-        self._limits = client.service.limits
-        self._stats = client.service.stats
+        self._server = client.server_state
+        self._limits = client.server_state.limits
+        self._stats = client.server_state.stats
         self._stream = stream
         self._presence = ClientPresence(stream)
         self._h11 = h11.Connection(
@@ -303,8 +304,8 @@ class HttpServerConnection:
         self._body_bytes = 0
         self._is_first_request = True
         self._is_refused = False
-        if received:
-            self._h11.receive_data(received)
+        if prefix:
+            self._h11.receive_data(prefix)
 
     async def run(self) -> None:
         """Serve requests until the connection should be closed. Raises only on cancellation."""
@@ -313,7 +314,7 @@ class HttpServerConnection:
                 self._h11.start_next_cycle()
             if self._is_refused or self._h11.trailing_data[0]:
                 await self._linger()
-        except Disconnected as error:
+        except ClientDisconnected as error:
             if error.args:
                 self._client.report_rejection(RejectionReason.DISCONNECTED, str(error))
 
@@ -342,15 +343,15 @@ class HttpServerConnection:
         """Wait for the next request to start. Return False if the connection ends first."""
         if self._h11.trailing_data[0]:
             self._is_first_request = False
-            return not self._service.closing.is_set()
+            return not self._server.stop_event.is_set()
         is_first, self._is_first_request = self._is_first_request, False
-        limit_s = self._limits.header_s if is_first else self._limits.idle_s
+        timeout_s = self._limits.header_s if is_first else self._limits.idle_s
         has_data = False
         try:
-            with self._client.mark_idle(limit_s) as idle_scope:
+            with self._client.mark_idle(timeout_s) as idle_scope:
                 await self._receive_data()
                 has_data = True
-        except Disconnected:
+        except ClientDisconnected:
             return False
         if is_first and not has_data and mono_s() >= idle_scope.deadline:
             self._client.report_rejection(
@@ -361,14 +362,14 @@ class HttpServerConnection:
     async def _receive_data(self) -> None:
         """Read from the stream once and feed the data to h11.
 
-        Raises `Disconnected` at end of file.
+        Raises `ClientDisconnected` at end of file.
         """
         try:
             data = await self._stream.receive_some(READ_BYTES)
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-            raise Disconnected("the connection was lost") from error
+            raise ClientDisconnected("the connection was lost") from error
         if not data:
-            raise Disconnected("the client disconnected in the middle of a request")
+            raise ClientDisconnected("the client disconnected in the middle of a request")
         self._h11.receive_data(bytes(data))
 
     async def _next_event(self) -> h11.Event:
@@ -388,7 +389,7 @@ class HttpServerConnection:
                 RejectionReason.HEADER_TIMEOUT, 408, "Timed out reading the request headers."
             )
         if not isinstance(head, h11.Request):
-            raise Disconnected("the client disconnected before sending a request")
+            raise ClientDisconnected("the client disconnected before sending a request")
         headers = self._check_head(head)
         try:
             path, query = split_target(head.target)
@@ -404,7 +405,7 @@ class HttpServerConnection:
             headers=headers,
             body=body,
             peer=self._client.peer,
-            closing=self._service.closing,
+            stop_event=self._server.stop_event,
             has_left=self._presence.is_disconnected,
         )
 
@@ -440,7 +441,7 @@ class HttpServerConnection:
             )
         if headers.get("expect", "100-continue").lower() != "100-continue":
             raise RequestRejected(RejectionReason.UNSUPPORTED, 417, "Unsupported Expect header.")
-        wait_s = self._service.throttle(self._client.peer) if self._service.throttle else 0.0
+        wait_s = self._server.throttle(self._client.peer) if self._server.throttle else 0.0
         if wait_s > 0:
             retry_headers = (("retry-after", str(ceil(wait_s))),)
             raise RequestRejected(
@@ -451,8 +452,8 @@ class HttpServerConnection:
 
     def _check_size(self, body_bytes: int) -> None:
         if body_bytes > self._limits.body_bytes_max:
-            sentence = f"The request body exceeds {self._limits.body_bytes_max} bytes."
-            raise RequestRejected(RejectionReason.BODY_SIZE, 413, sentence)
+            message = f"The request body exceeds {self._limits.body_bytes_max} bytes."
+            raise RequestRejected(RejectionReason.BODY_SIZE, 413, message)
 
     async def _read_body(self) -> bytes:
         body = bytearray()
@@ -486,30 +487,30 @@ class HttpServerConnection:
         activity = f"handling {request.method} {request.path}"
         try:
             with trio.move_on_after(self._limits.handler_s):
-                return await self._service.handler(request)
+                return await self._server.handler(request)
         except HttpError as error:
             return Response.text(error.status, str(error), error.headers)
         except Exception as error:  # noqa: BLE001  # a handler's fault is not the daemon's end
             self._client.report_error(RejectionReason.HANDLER_FAILED, error, activity)
             return Response.text(500, "Internal server error; see the daemon's log.")
-        sentence = (
+        message = (
             f"Timed out after {self._limits.handler_s:g} s; the request may have taken effect."
         )
-        self._client.report_rejection(RejectionReason.HANDLER_TIMEOUT, f"{activity}: {sentence}")
-        return Response.text(503, sentence)
+        self._client.report_rejection(RejectionReason.HANDLER_TIMEOUT, f"{activity}: {message}")
+        return Response.text(503, message)
 
     async def _respond(self, method: str, response: Response) -> None:
         self._stats.answers[response.status] += 1
         body = response.body
         if isinstance(body, bytes):
             content = b"" if method == "HEAD" else body
-            head = self._build_head(response, len(body), is_last=self._service.closing.is_set())
+            head = self._build_head(response, len(body), is_last=self._server.stop_event.is_set())
             await self._send(head, h11.Data(data=content), h11.EndOfMessage())
             return
         self._release_body()
         try:
             await self._respond_stream(method, response, body)
-        except Disconnected:
+        except ClientDisconnected:
             raise
         except Exception as error:  # noqa: BLE001  # nor is a stream's; its reader sees it cut
             self._client.report_error(RejectionReason.STREAM_FAILED, error, "streaming a response")
@@ -572,19 +573,19 @@ class HttpServerConnection:
             try:
                 await self._stream.send_all(data)
             except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-                raise Disconnected(
+                raise ClientDisconnected(
                     "the client disconnected before the response was sent"
                 ) from error
         if timeout_scope.cancelled_caught:
-            sentence = f"the client stopped reading the response for {self._limits.send_s:g} s"
-            self._client.report_rejection(RejectionReason.SEND_TIMEOUT, sentence)
-            raise Disconnected
+            message = f"the client stopped reading the response for {self._limits.send_s:g} s"
+            self._client.report_rejection(RejectionReason.SEND_TIMEOUT, message)
+            raise ClientDisconnected
 
     # -------------------------------------------------------------------------------- the end
 
     async def _reject_request(self, refusal: RequestRejected) -> None:
         """Report a rejection, and send the error response unless a response has already started."""
-        self._client.report_rejection(refusal.kind, str(refusal))
+        self._client.report_rejection(refusal.reason, str(refusal))
         self._release_body()
         self._is_refused = True
         if self._h11.our_state not in {h11.IDLE, h11.SEND_RESPONSE}:
@@ -619,6 +620,6 @@ def _to_rejection(error: h11.RemoteProtocolError) -> RequestRejected:
     h11 suggests 431 for oversized headers and 501 for an unknown transfer coding.
     """
     status = error.error_status_hint
-    kinds = {431: RejectionReason.HEADER_SIZE, 501: RejectionReason.UNSUPPORTED}
-    sentence = f"The request cannot be read: {error}."
-    return RequestRejected(kinds.get(status, RejectionReason.MALFORMED), status, sentence)
+    reason_by_code = {431: RejectionReason.HEADER_SIZE, 501: RejectionReason.UNSUPPORTED}
+    message = f"The request cannot be read: {error}."
+    return RequestRejected(reason_by_code.get(status, RejectionReason.MALFORMED), status, message)

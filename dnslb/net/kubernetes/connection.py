@@ -49,7 +49,7 @@ from dnslb.net.kubernetes.credentials_advice import (
     captured_root_log,
     credentials_advice,
     describe_plugin_failure,
-    is_about_plugin,
+    is_plugin_error,
 )
 from dnslb.net.kubernetes.request_response_types import BYTES_MAX, ApiResponse, Request, one_line
 from dnslb.net.kubernetes.static_config import (
@@ -75,7 +75,7 @@ _POOL_SIZE = 12
 """The number of idle connections to keep: one for each thread of an `ApiSession`."""
 _CHUNK_BYTES = 64 * 1024
 _METHOD_BY_VERB = {"create": "POST", "update": "PUT", "get": "GET", "list": "GET", "watch": "GET"}
-_HEADERS = {"Accept": "application/json", "User-Agent": f"dnslb/{__version__}"}
+_DEFAULT_HEADERS = {"Accept": "application/json", "User-Agent": f"dnslb/{__version__}"}
 # A watch can be idle for a long time. TCP keepalive detects a vanished server within 30 s.
 _SOCKET_OPTIONS = [
     (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
@@ -89,31 +89,31 @@ _SOCKET_OPTIONS = [
 class _Client(NamedTuple):
     """A loaded client configuration."""
 
-    server: str
+    server_url: str
     pool: urllib3.PoolManager
     has_certificate: bool
-    authorization: Callable[[], str]
+    get_authorization: Callable[[], str]
     """Returns the current Authorization header, or "". May run a credential plugin."""
 
 
 def _static_client(config: StaticConfig) -> _Client:
-    options: dict[str, Any] = {
+    pool_options: dict[str, Any] = {
         "cert_reqs": ssl.CERT_REQUIRED,
         "socket_options": _SOCKET_OPTIONS,
         "maxsize": _POOL_SIZE,
         **config.tls_files,
     }
     if config.server_name:
-        options["server_hostname"] = config.server_name
-    if (proxy := proxy_for(config.server)) is None:
-        pool = urllib3.PoolManager(**options)
-    elif proxy.lower().startswith("socks"):
+        pool_options["server_hostname"] = config.server_name
+    if (proxy_url := proxy_for(config.server_url)) is None:
+        pool = urllib3.PoolManager(**pool_options)
+    elif proxy_url.lower().startswith("socks"):
         from urllib3.contrib.socks import SOCKSProxyManager  # noqa: PLC0415 - needs PySocks
 
-        pool = SOCKSProxyManager(proxy, **options)
+        pool = SOCKSProxyManager(proxy_url, **pool_options)
     else:
-        pool = urllib3.ProxyManager(proxy, **options)
-    return _Client(config.server, pool, "cert_file" in config.tls_files, config.authorization)
+        pool = urllib3.ProxyManager(proxy_url, **pool_options)
+    return _Client(config.server_url, pool, "cert_file" in config.tls_files, config.auth_header)
 
 
 def _kubeconfig_client(kubeconfig: Path, context: str) -> _Client:
@@ -132,7 +132,7 @@ def _kubeconfig_client(kubeconfig: Path, context: str) -> _Client:
         except ConfigException as e:
             raise ConfigError(str(e)) from e
 
-    def authorization() -> str:
+    def get_authorization() -> str:
         # The package reruns a credential plugin when its token has expired.
         with config_errors():
             settings: dict[str, Any] = dict(configuration.auth_settings())
@@ -147,27 +147,27 @@ def _kubeconfig_client(kubeconfig: Path, context: str) -> _Client:
     load: Callable[..., None] = kube_config.load_kube_config  # The package is only partly typed.
     with config_errors():
         load(str(kubeconfig), context or None, configuration, persist_config=False)
-    server = str(configuration.host)
+    server_url = str(configuration.host)
     # A URL without a scheme means http, as in urllib3.
-    url = server if "://" in server else f"http://{server}"
+    url = server_url if "://" in server_url else f"http://{server_url}"
     configuration.proxy = configuration.proxy or proxy_for(url)
     pool = RESTClientObject(configuration).pool_manager
-    return _Client(server, pool, bool(configuration.cert_file), authorization)
+    return _Client(server_url, pool, bool(configuration.cert_file), get_authorization)
 
 
 class ApiServerConnection:
     """A connection pool for one API server, using the configuration loaded at construction.
 
     ``kubeconfig`` is None inside a pod, where the environment gives the server's address and the
-    ``service_account`` directory holds the token and CA certificate. Raises `ConfigError` if the
-    configuration is unusable; ``outside_pod_advice`` is that error's advice if no service account
-    exists. ``context`` defaults to the kubeconfig's current one.
+    ``service_account_dir`` directory holds the token and CA certificate. Raises `ConfigError` if
+    the configuration is unusable; ``outside_pod_advice`` is that error's advice if no service
+    account exists. ``context`` defaults to the kubeconfig's current one.
     """
 
     def __init__(
         self,
         kubeconfig: Path | None,
-        service_account: Path = SERVICE_ACCOUNT_DIR,
+        service_account_dir: Path = SERVICE_ACCOUNT_DIR,
         outside_pod_advice: str = "Outside a pod, set --k8s-kubeconfig.",
         context: str = "",
     ) -> None:
@@ -182,20 +182,20 @@ class ApiServerConnection:
         try:
             with captured_root_log() as log_messages:
                 if kubeconfig is None:
-                    self._client = _static_client(read_service_account(service_account))
+                    self._client = _static_client(read_service_account(service_account_dir))
                 elif (static_config := read_kubeconfig(kubeconfig, context)) is not None:
                     self._client = _static_client(static_config)
                 else:
                     self._client = _kubeconfig_client(kubeconfig, context)
             self._pool = _install_connection_classes(self._client.pool)
-            headers = self._headers()
+            headers = self._build_headers()
         except Exception as e:
             # The kubernetes package can raise any exception from YAML, base64, TLS or its own
             # lookups.
             raise ConfigError(self._config_error_message(e)) from e
-        is_plaintext = self.server.startswith("http://")
-        sent_credentials = "authorization" in headers or self._client.has_certificate
-        if kubeconfig and not sent_credentials and not is_plaintext:
+        is_plaintext = self.server_url.startswith("http://")
+        has_credentials = "authorization" in headers or self._client.has_certificate
+        if kubeconfig and not has_credentials and not is_plaintext:
             # Reject a configuration without credentials: the server would treat us as anonymous,
             # and its 403 would misleadingly blame the Role. Plain http is exempt, because it is
             # only used with a proxy that adds its own credentials.
@@ -206,25 +206,25 @@ class ApiServerConnection:
         self._warn_plugin_failure(log_messages)
 
     @property
-    def server(self) -> str:
+    def server_url(self) -> str:
         """The URL of the API server."""
-        return self._client.server
+        return self._client.server_url
 
     def close(self) -> None:
         self._pool.clear()
 
     def request(
-        self, call: Request, body: bytes | None, cancellable: CancellableCall
+        self, req: Request, body: bytes | None, cancellable: CancellableCall
     ) -> ApiResponse:
         """Send one request and return the complete response.
 
         Raises `KubernetesOutcomeUnknown` if a write was sent but got no response, and
         `KubernetesTemporary` if a read failed or the request was never sent.
         """
-        with _translate_errors(call), self._send(call, call.target, body, cancellable) as response:
-            return _read_response(call, response, cancellable)
+        with _translate_errors(req), self._send(req, req.target, body, cancellable) as response:
+            return _read_response(req, response, cancellable)
 
-    def open_watch(self, call: Request, version: str, cancellable: CancellableCall) -> WatchLines:
+    def open_watch(self, req: Request, version: str, cancellable: CancellableCall) -> WatchReader:
         """Open a watch from the resource ``version``. Raises the same errors as any read."""
         query = urlencode(
             {
@@ -234,35 +234,35 @@ class ApiServerConnection:
                 "timeoutSeconds": str(WATCH_TIMEOUT_S),
             }
         )
-        with _translate_errors(call):
-            response = self._send(call, f"{call.target}&{query}", None, cancellable)
+        with _translate_errors(req):
+            response = self._send(req, f"{req.target}&{query}", None, cancellable)
             if response.status != 200:
                 with response:
-                    call.raise_failure(_read_response(call, response, cancellable))
+                    req.raise_failure(_read_response(req, response, cancellable))
             # The headers arrived within the caller's deadline; from here on, long idle periods are
             # normal.
             if isinstance(connection := response.connection, _SocketKeeper):
                 connection.set_read_timeout(_IDLE_S_MAX)
-            stream = WatchLines(call, response)
+            stream = WatchReader(req, response)
             cancellable.on_abandon(stream.close)
             return stream
 
     def _send(
-        self, call: Request, target: str, body: bytes | None, cancellable: CancellableCall
+        self, request: Request, target: str, body: bytes | None, call_state: CancellableCall
     ) -> urllib3.BaseHTTPResponse:
         try:
-            headers = self._headers()
+            headers = self._build_headers()
         except Exception as e:
             # Refreshing a credential runs the same code as loading it, so it can raise anything.
             raise KubernetesRefusal(self._config_error_message(e)) from e
         if body is not None:
             headers["Content-Type"] = "application/json"
-        remaining_s = cancellable.remaining_s
+        remaining_s = call_state.remaining_s
         if remaining_s <= 0:
-            raise KubernetesTemporary(f"The {call} timed out before it was sent.")
+            raise KubernetesTemporary(f"The {request} timed out before it was sent.")
         return self._pool.request(
-            _METHOD_BY_VERB[call.verb],
-            self.server + target,
+            _METHOD_BY_VERB[request.verb],
+            self.server_url + target,
             body=body,
             headers=headers,
             timeout=urllib3.Timeout(connect=min(CONNECT_S_MAX, remaining_s), read=remaining_s),
@@ -272,11 +272,11 @@ class ApiServerConnection:
             preload_content=False,
         )
 
-    def _headers(self) -> dict[str, str]:
+    def _build_headers(self) -> dict[str, str]:
         """Return the request headers with current credentials."""
-        headers = dict(_HEADERS)
+        headers = dict(_DEFAULT_HEADERS)
         with self._lock, captured_root_log() as log_messages:
-            if authorization := self._client.authorization():
+            if authorization := self._client.get_authorization():
                 headers["authorization"] = authorization
         self._warn_plugin_failure(log_messages)
         if not all(value.isprintable() for value in headers.values()):
@@ -303,17 +303,17 @@ class ApiServerConnection:
             )
 
     def _config_error_message(self, error: Exception) -> str:
-        if self._kubeconfig and is_about_plugin(message := str(error)):
+        if self._kubeconfig and is_plugin_error(message := str(error)):
             return (
                 f"{self._credentials_label} provided no credentials. "
                 f"{credentials_advice(self._kubeconfig, self._context, [message])}"
             )
         if isinstance(error, UnreadableFile) and error.path == self._kubeconfig:
             return f"{self._credentials_label} cannot be read: {error.reason}."
-        problem = f"{self._credentials_label} cannot be used: {_describe_config_error(error)}"
+        summary = f"{self._credentials_label} cannot be used: {_describe_config_error(error)}"
         if isinstance(error, NotInPod):
-            problem = f"dnslb is not running in a pod ({error})."
-        return problem if self._kubeconfig else f"{problem} {self._outside_pod_advice}".rstrip()
+            summary = f"dnslb is not running in a pod ({error})."
+        return summary if self._kubeconfig else f"{summary} {self._outside_pod_advice}".rstrip()
 
 
 class _SocketKeeper(HTTPConnection):
@@ -331,11 +331,11 @@ class _SocketKeeper(HTTPConnection):
         self._response_socket = self.sock
         return super().getresponse()
 
-    def set_read_timeout(self, seconds: float) -> None:
+    def set_read_timeout(self, timeout_s: float) -> None:
         """Set the read timeout for the rest of the current response."""
         # A response without a body ends with its headers, so the socket may already be closed.
         if self._response_socket is not None and self._response_socket.fileno() >= 0:
-            self._response_socket.settimeout(seconds)
+            self._response_socket.settimeout(timeout_s)
 
 
 class _CurlTrustConnection(HTTPSConnection):
@@ -353,27 +353,27 @@ class _CurlTrustConnection(HTTPSConnection):
         super().connect()
 
 
-def _install_connection_classes(manager: urllib3.PoolManager) -> urllib3.PoolManager:
+def _install_connection_classes(pool_manager: urllib3.PoolManager) -> urllib3.PoolManager:
     """Mix `_SocketKeeper` and `_CurlTrustConnection` into the pools' connection classes."""
-    pools = {}
-    pool_classes: dict[str, type[urllib3.HTTPConnectionPool]] = manager.pool_classes_by_scheme
-    for scheme, pool in pool_classes.items():
+    subclasses = {}
+    pool_classes: dict[str, type[urllib3.HTTPConnectionPool]] = pool_manager.pool_classes_by_scheme
+    for scheme, pool_class in pool_classes.items():
         mixins = (_SocketKeeper, _CurlTrustConnection) if scheme == "https" else (_SocketKeeper,)
-        connection = type("Connection", (*mixins, pool.ConnectionCls), {})
-        pools[scheme] = type(pool.__name__, (pool,), {"ConnectionCls": connection})
-    manager.pool_classes_by_scheme = pools
-    return manager
+        conn_class = type("Connection", (*mixins, pool_class.ConnectionCls), {})
+        subclasses[scheme] = type(pool_class.__name__, (pool_class,), {"ConnectionCls": conn_class})
+    pool_manager.pool_classes_by_scheme = subclasses
+    return pool_manager
 
 
-class WatchLines:
+class WatchReader:
     """The raw lines of one watch response. Only one thread at a time may read them."""
 
-    def __init__(self, call: Request, response: urllib3.BaseHTTPResponse) -> None:
-        self._call = call
+    def __init__(self, request: Request, response: urllib3.BaseHTTPResponse) -> None:
+        self._req = request
         self._response = response
         self._buffer = b""
         self._lock = threading.Lock()
-        self._is_read = False
+        self._is_reading = False
         self._is_closed = False
 
     def next_lines(self) -> list[bytes] | None:
@@ -386,19 +386,19 @@ class WatchLines:
         with self._lock:
             if self._is_closed:
                 return None
-            self._is_read = True
+            self._is_reading = True
         try:
-            with _translate_errors(self._call):
-                return self._read()
+            with _translate_errors(self._req):
+                return self._read_lines()
         finally:
             self._finish_reading()
 
-    def _read(self) -> list[bytes] | None:
+    def _read_lines(self) -> list[bytes] | None:
         while chunk := self._response.read1(_CHUNK_BYTES, decode_content=False):
             *lines, self._buffer = (self._buffer + chunk).split(b"\n")
             if len(self._buffer) > BYTES_MAX:
                 raise KubernetesInvalidResponse(
-                    f"The response to the {self._call} contains a line that exceeds the size limit."
+                    f"The response to the {self._req} contains a line that exceeds the size limit."
                 )
             if nonblank_lines := [line for line in lines if line.strip()]:
                 return nonblank_lines
@@ -406,7 +406,7 @@ class WatchLines:
 
     def _finish_reading(self) -> None:
         with self._lock:
-            self._is_read = False
+            self._is_reading = False
             if self._is_closed:
                 self._response.close()
 
@@ -416,7 +416,7 @@ class WatchLines:
             if self._is_closed:
                 return
             self._is_closed = True
-            if not self._is_read:
+            if not self._is_reading:
                 self._response.close()
                 return
         # Which exception `shutdown` raises depends on what the reading thread is doing, so suppress
@@ -430,59 +430,59 @@ def _describe_config_error(error: Exception) -> str:
 
     YAML error messages quote their input, so only their position is used.
     """
-    mark = getattr(error, "problem_mark", None)
-    if mark is not None:
-        return f"invalid YAML at line {mark.line + 1}, column {mark.column + 1}."
+    problem_mark = getattr(error, "problem_mark", None)
+    if problem_mark is not None:
+        return f"invalid YAML at line {problem_mark.line + 1}, column {problem_mark.column + 1}."
     if isinstance(error, ConfigError | OSError):
         return one_line(str(error))
     return f"its content is invalid ({type(error).__name__})."
 
 
 def _read_response(
-    call: Request, response: urllib3.BaseHTTPResponse, cancellable: CancellableCall
+    request: Request, response: urllib3.BaseHTTPResponse, call_state: CancellableCall
 ) -> ApiResponse:
-    parts: list[bytes] = []
-    size = 0
+    chunks: list[bytes] = []
+    size_bytes = 0
     # Use `read1`: `stream` would wait for a full chunk, however slowly its bytes arrive.
     while chunk := response.read1(_CHUNK_BYTES, decode_content=False):
-        parts.append(chunk)
-        size += len(chunk)
-        if size > BYTES_MAX:
-            sentence = f"The response to the {call} is larger than {BYTES_MAX} bytes."
+        chunks.append(chunk)
+        size_bytes += len(chunk)
+        if size_bytes > BYTES_MAX:
+            message = f"The response to the {request} is larger than {BYTES_MAX} bytes."
             raise (
-                KubernetesOutcomeUnknown(sentence)
-                if call.writes
-                else KubernetesInvalidResponse(sentence)
+                KubernetesOutcomeUnknown(message)
+                if request.writes
+                else KubernetesInvalidResponse(message)
             )
-        if boot_s() >= cancellable.deadline:
+        if boot_s() >= call_state.deadline:
             raise LateError("timed out reading the response")
-    return ApiResponse(response.status, b"".join(parts), response.headers.get("Retry-After", ""))
+    return ApiResponse(response.status, b"".join(chunks), response.headers.get("Retry-After", ""))
 
 
 @contextmanager
-def _translate_errors(call: Request) -> Iterator[None]:
+def _translate_errors(request: Request) -> Iterator[None]:
     """Convert network and HTTP exceptions into the matching `KubernetesError`."""
     try:
         yield
     except DnslbError:
         raise
     except (HTTPError, OSError, ValueError) as e:
-        _raise_unreachable(call, e)
+        _raise_unreachable(request, e)
     except Exception as e:
         # `http.client` raises undocumented errors (AttributeError, TypeError) for some malformed
         # responses, and if another thread closes the connection. No response may crash the daemon.
-        log.warning("cannot read the response to the %s", call, exc_info=e)
-        _raise_unreachable(call, e)
+        log.warning("cannot read the response to the %s", request, exc_info=e)
+        _raise_unreachable(request, e)
 
 
-def _raise_unreachable(call: Request, error: Exception) -> NoReturn:
+def _raise_unreachable(request: Request, error: Exception) -> NoReturn:
     # urllib3 also classifies a refused connection or a failed DNS lookup as a timeout.
     was_sent = not isinstance(error, NewConnectionError | ConnectTimeoutError)
     is_timeout = isinstance(error, LateError) and not isinstance(error, NewConnectionError)
-    summary = f"The {call} timed out" if is_timeout else f"No response to the {call}"
+    summary = f"The {request} timed out" if is_timeout else f"No response to the {request}"
     if _is_certificate_error(error):
         raise KubernetesTemporary(
-            f"The API server's certificate failed verification for the {call}: "
+            f"The API server's certificate failed verification for the {request}: "
             f"{one_line(str(error))} It must be signed by the CA in the kubeconfig or service "
             "account."
         ) from error
@@ -493,12 +493,12 @@ def _raise_unreachable(call: Request, error: Exception) -> NoReturn:
         # urllib3's own message contains the repr of its connection object.
         raise KubernetesTemporary(
             f"Cannot connect to {peer} at {failure.conn.host}:{failure.conn.port} for the "
-            f"{call}: {one_line(cause.strerror or str(cause))}"
+            f"{request}: {one_line(cause.strerror or str(cause))}"
         ) from error
-    sentence = f"{summary}: {_root_cause_text(error)}"
-    if call.writes and was_sent:
-        raise KubernetesOutcomeUnknown(f"{sentence} The write may have been applied.") from error
-    raise KubernetesTemporary(sentence) from error
+    message = f"{summary}: {_root_cause_text(error)}"
+    if request.writes and was_sent:
+        raise KubernetesOutcomeUnknown(f"{message} The write may have been applied.") from error
+    raise KubernetesTemporary(message) from error
 
 
 def _root_cause_text(error: BaseException) -> str:

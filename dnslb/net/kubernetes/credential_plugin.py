@@ -29,7 +29,7 @@ class _PluginProcess(subprocess.Popen[Any]):
         try:
             return super().communicate(timeout=PLUGIN_TIMEOUT_S)
         except subprocess.TimeoutExpired:
-            _kill(self.pid)
+            _kill_process_group(self.pid)
             with suppress(subprocess.TimeoutExpired):
                 super().communicate(timeout=_KILL_WAIT_S_MAX)
             # Drop the original error, which quotes the plugin's arguments.
@@ -42,13 +42,13 @@ BOUNDED_SUBPROCESS = SimpleNamespace(**vars(subprocess) | {"Popen": _PluginProce
 """A replacement for the `subprocess` module, for the package's modules that run plugins."""
 
 
-def _kill(group: int) -> None:
+def _kill_process_group(pgid: int) -> None:
     # A plugin that has just exited, or that runs as another user, cannot be killed.
     with suppress(ProcessLookupError, PermissionError):
-        os.killpg(group, signal.SIGKILL)
+        os.killpg(pgid, signal.SIGKILL)
 
 
 @atexit.register
-def _kill_all() -> None:
-    for group in _running_groups.copy():
-        _kill(group)
+def _kill_running_plugins() -> None:
+    for pgid in _running_groups.copy():
+        _kill_process_group(pgid)

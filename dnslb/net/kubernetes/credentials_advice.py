@@ -35,21 +35,21 @@ class _RootLogCapture(threading.local):
         return False
 
 
-_capture = _RootLogCapture()
+_root_log_capture = _RootLogCapture()
 # Attach the filter to the root logger, not to its handlers, so that it does not capture records
 # that propagate from dnslb's own loggers.
-logging.getLogger().addFilter(_capture.filter)
+logging.getLogger().addFilter(_root_log_capture.filter)
 
 
 @contextmanager
 def captured_root_log() -> Iterator[list[str]]:
     """Capture and suppress the messages that this thread sends to the root logger."""
     messages: list[str] = []
-    outer_messages, _capture.messages = _capture.messages, messages
+    outer_messages, _root_log_capture.messages = _root_log_capture.messages, messages
     try:
         yield messages
     finally:
-        _capture.messages = outer_messages
+        _root_log_capture.messages = outer_messages
 
 
 def describe_plugin_failure(log_messages: list[str]) -> str:
@@ -66,7 +66,7 @@ def describe_plugin_failure(log_messages: list[str]) -> str:
     return "its output is invalid"
 
 
-def is_about_plugin(text: str) -> bool:
+def is_plugin_error(text: str) -> bool:
     """Return whether an error from the `kubernetes` package may quote a plugin's output."""
     return text.startswith(("exec:", "cmd-path:"))
 
@@ -75,7 +75,7 @@ def credentials_advice(kubeconfig: Path, context: str, log_messages: list[str]) 
     """Return a sentence that explains why the kubeconfig gave no credentials, and what to do."""
     user = user_entry(kubeconfig, context)
     reason = describe_plugin_failure(log_messages)
-    if command := _command(user):
+    if command := _plugin_command(user):
         detail = f": {reason}" if reason else ""
         return (
             f"Its credential plugin {command} failed{detail}. {_RUN_MANUALLY_ADVICE}, and check "
@@ -95,7 +95,7 @@ def credentials_advice(kubeconfig: Path, context: str, log_messages: list[str]) 
     )
 
 
-def _command(user: Mapping[str, object]) -> str:
+def _plugin_command(user: Mapping[str, object]) -> str:
     """Return the user's exec or auth-provider command without its arguments, or "" if none."""
     provider = as_mapping(user.get("auth-provider"))
     for text in (

@@ -9,7 +9,7 @@ from pathlib import Path
 from dnslb.errors import ConfigError
 
 
-class KubeconfigChoice:
+class KubeconfigSelector:
     """The kubeconfigs of all discovery sources of one process.
 
     The current context of each is remembered when it is first read, so that a later ``kubectl
@@ -23,10 +23,10 @@ class KubeconfigChoice:
 
     def remember_context(self, explicit_path: str) -> str:
         """Return the first valid current context seen in a source's kubeconfig, or "". Blocks."""
-        paths = self._paths(explicit_path)
-        files = [] if paths in self._first_contexts else list(map(_read, paths))
-        name = next(filter(None, (document.get("current-context") for document in files)), "")
-        if any(_entry(document, "context", name) for document in files):
+        paths = self._kubeconfig_paths(explicit_path)
+        documents = [] if paths in self._first_contexts else list(map(_load_kubeconfig, paths))
+        name = next(filter(None, (document.get("current-context") for document in documents)), "")
+        if any(_find_entry(document, "context", name) for document in documents):
             self._first_contexts.setdefault(paths, str(name))
         return self._first_contexts.get(paths, "")
 
@@ -35,16 +35,16 @@ class KubeconfigChoice:
 
         Raises `ConfigError` if the context does not exist.
         """
-        if not (paths := self._paths(explicit_path)):
+        if not (paths := self._kubeconfig_paths(explicit_path)):
             if context:
                 raise ConfigError(f"The context {context!r} needs a kubeconfig.")
             return None, ""
         name = context or self.remember_context(explicit_path)
-        files = {path: document for path in paths if (document := _read(path))}
-        if not (name and files):
+        docs_by_path = {path: document for path in paths if (document := _load_kubeconfig(path))}
+        if not (name and docs_by_path):
             return paths[0], name  # Loading this file reports what is wrong with it.
-        for path, document in files.items():
-            if _entry(document, "context", name):
+        for path, document in docs_by_path.items():
+            if _find_entry(document, "context", name):
                 return path, name
         advice = (
             "" if context else ", which dnslb has used since it started; set context= to change it"
@@ -52,15 +52,15 @@ class KubeconfigChoice:
         path_list = os.pathsep.join(map(str, paths))
         raise ConfigError(f"The kubeconfig {path_list} has no context {name!r}{advice}.")
 
-    def _paths(self, explicit_path: str) -> tuple[Path, ...]:
+    def _kubeconfig_paths(self, explicit_path: str) -> tuple[Path, ...]:
         return (Path(explicit_path),) if explicit_path else self._default_paths
 
 
 def user_entry(kubeconfig: Path, context: str) -> Mapping[str, object]:
     """Return the user of a context, by default the current one; {} if it cannot be found."""
-    document = _read(kubeconfig)
-    user = _entry(document, "context", context or document.get("current-context")).get("user")
-    return _entry(document, "user", user)
+    document = _load_kubeconfig(kubeconfig)
+    user = _find_entry(document, "context", context or document.get("current-context")).get("user")
+    return _find_entry(document, "user", user)
 
 
 def as_mapping(value: object) -> Mapping[str, object]:
@@ -74,7 +74,7 @@ def _env_kubeconfigs() -> tuple[Path, ...]:
     return tuple(map(Path, filter(None, os.environ.get("KUBECONFIG", "").split(os.pathsep))))
 
 
-def _read(kubeconfig: Path) -> Mapping[str, object]:
+def _load_kubeconfig(kubeconfig: Path) -> Mapping[str, object]:
     import yaml  # noqa: PLC0415 - lazy: seldom needed
 
     try:
@@ -83,7 +83,7 @@ def _read(kubeconfig: Path) -> Mapping[str, object]:
         return {}  # Loading the client configuration reports this error.
 
 
-def _entry(document: Mapping[str, object], kind: str, name: object) -> Mapping[str, object]:
+def _find_entry(document: Mapping[str, object], kind: str, name: object) -> Mapping[str, object]:
     items = document.get(f"{kind}s")
     for item in map(as_mapping, items if isinstance(items, list) else ()):
         if item.get("name") == name:

@@ -21,7 +21,7 @@ from dnslb.net.kubernetes.request_response_types import ApiResponse, Request
 from dnslb.net.kubernetes.threads import CancellableCall, cancellable_call, run_in_thread
 
 if TYPE_CHECKING:
-    from dnslb.net.kubernetes.connection import ApiServerConnection, WatchLines
+    from dnslb.net.kubernetes.connection import ApiServerConnection, WatchReader
 
 CALLS_MAX = 8
 """The limit on threads making API calls, including those whose caller was cancelled."""
@@ -43,59 +43,59 @@ class ApiSession:
         self._connect = connect
         self._connection: ApiServerConnection | None = None
         self._load_lock = trio.Lock()
-        self._calls = trio.CapacityLimiter(CALLS_MAX)
+        self._call_limiter = trio.CapacityLimiter(CALLS_MAX)
         self._watch_limiter = trio.CapacityLimiter(WATCHES_MAX)
 
     @property
-    def threads_busy(self) -> int:
+    def busy_thread_count(self) -> int:
         """The number of threads in calls and watches, including those of cancelled callers."""
-        return int(self._calls.borrowed_tokens + self._watch_limiter.borrowed_tokens)
+        return int(self._call_limiter.borrowed_tokens + self._watch_limiter.borrowed_tokens)
 
     async def ensure_connected(self) -> ApiServerConnection:
         """Return the connection, loading its configuration if necessary. Raises `ConfigError`."""
         async with self._load_lock:
             if self._connection is None:
                 self._connection = await run_in_thread(
-                    self._connect, self._calls, cancellable_call()
+                    self._connect, self._call_limiter, cancellable_call()
                 )
             return self._connection
 
     def disconnect(self) -> None:
         """Close the connection. The next request loads the client configuration again."""
         if self._connection is not None:
-            self._discard(self._connection)
+            self._discard_connection(self._connection)
 
-    async def request(self, call: Request, body: bytes | None = None) -> ApiResponse:
+    async def request(self, request: Request, body: bytes | None = None) -> ApiResponse:
         """Send a request and return its response, whatever the status. Raises `KubernetesError`."""
         connection = await self._connect_or_refuse()
-        cancellable = cancellable_call()
-        send = partial(connection.request, call, body, cancellable)
-        response = await run_in_thread(send, self._calls, cancellable)
+        call_state = cancellable_call()
+        send = partial(connection.request, request, body, call_state)
+        response = await run_in_thread(send, self._call_limiter, call_state)
         if response.status == 401:
-            self._discard(connection)
+            self._discard_connection(connection)
             connection = await self._connect_or_refuse()
-            send = partial(connection.request, call, body, cancellable)
-            response = await run_in_thread(send, self._calls, cancellable)
+            send = partial(connection.request, request, body, call_state)
+            response = await run_in_thread(send, self._call_limiter, call_state)
         return response
 
-    async def open_watch(self, call: Request, version: str) -> WatchStream:
-        """Open a watch from the resource ``version``. Raises `KubernetesError`."""
+    async def open_watch(self, request: Request, resource_version: str) -> WatchStream:
+        """Open a watch from the resource ``resource_version``. Raises `KubernetesError`."""
         connection = await self._connect_or_refuse()
         try:
-            return await self._open_watch(connection, call, version)
+            return await self._open_watch(connection, request, resource_version)
         except KubernetesRefusal as refusal:
             if refusal.status != 401:
                 raise
-        self._discard(connection)
-        return await self._open_watch(await self._connect_or_refuse(), call, version)
+        self._discard_connection(connection)
+        return await self._open_watch(await self._connect_or_refuse(), request, resource_version)
 
     async def _open_watch(
-        self, connection: ApiServerConnection, call: Request, version: str
+        self, connection: ApiServerConnection, request: Request, resource_version: str
     ) -> WatchStream:
-        cancellable = cancellable_call()
-        start_watch = partial(connection.open_watch, call, version, cancellable)
-        lines = await run_in_thread(start_watch, self._watch_limiter, cancellable)
-        return WatchStream(lines, cancellable, self._watch_limiter)
+        call_state = cancellable_call()
+        start_watch = partial(connection.open_watch, request, resource_version, call_state)
+        line_reader = await run_in_thread(start_watch, self._watch_limiter, call_state)
+        return WatchStream(line_reader, call_state, self._watch_limiter)
 
     async def _connect_or_refuse(self) -> ApiServerConnection:
         try:
@@ -103,7 +103,7 @@ class ApiSession:
         except ConfigError as error:
             raise KubernetesRefusal(str(error)) from error
 
-    def _discard(self, connection: ApiServerConnection) -> None:
+    def _discard_connection(self, connection: ApiServerConnection) -> None:
         if self._connection is connection:
             self._connection = None
         connection.close()
@@ -113,10 +113,10 @@ class WatchStream:
     """One open watch request, read as a sequence of lines with one event each."""
 
     def __init__(
-        self, stream: WatchLines, cancellable: CancellableCall, limiter: trio.CapacityLimiter
+        self, stream: WatchReader, call_state: CancellableCall, limiter: trio.CapacityLimiter
     ) -> None:
         self._stream = stream
-        self._cancellable = cancellable
+        self._call_state = call_state
         self._limiter = limiter
         self._lines: deque[bytes] = deque()
         self._opened_mono = mono_s()
@@ -129,24 +129,24 @@ class WatchStream:
     async def next_line(self) -> bytes | None:
         """Return the next event as JSON, or None at the end of the stream."""
         while not self._lines:
-            lines = await run_in_thread(self._stream.next_lines, self._limiter, self._cancellable)
+            lines = await run_in_thread(self._stream.next_lines, self._limiter, self._call_state)
             if lines is None:
                 return None
             self._lines.extend(lines)
         return self._lines.popleft()
 
     def close(self) -> None:
-        self._cancellable.abandon()
+        self._call_state.abandon()
 
 
-def is_installed() -> bool:
+def is_kubernetes_installed() -> bool:
     """Return whether the `kubernetes` package is installed; dnslb's Debian package omits it."""
     return find_spec("kubernetes") is not None
 
 
 def require_package(feature: str) -> None:
     """Raise `ConfigError` if the `kubernetes` package, which ``feature`` needs, is missing."""
-    if not is_installed():
+    if not is_kubernetes_installed():
         raise ConfigError(
             f"{feature} needs the Python package kubernetes. If you installed dnslb "
             "from a Debian package, also install dnslb-kubernetes; otherwise run: pip install "

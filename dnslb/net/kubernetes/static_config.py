@@ -28,20 +28,20 @@ _TOKEN_AGE_S_MAX = 60.0
 class StaticConfig:
     """An API server's URL, with credentials that need no plugin."""
 
-    def __init__(self, server: str, token: str | Path = "", server_name: str = "") -> None:
-        self.server = server
+    def __init__(self, server_url: str, token: str | Path = "", server_name: str = "") -> None:
+        self.server_url = server_url
         self.server_name = server_name
         """The name to expect in the server's certificate; "" for the host of the URL."""
         self.tls_files: dict[str, str] = {}
         """The paths of the CA, the client certificate and its key, by urllib3's argument name."""
         self._token_file = token if isinstance(token, Path) else None
         self._token = _read_text(token) if isinstance(token, Path) else token.strip()
-        self._read_at_s = boot_s()
+        self._token_read_boot = boot_s()
 
-    def authorization(self) -> str:
+    def auth_header(self) -> str:
         """Return the Authorization header, or "" without a token. Raises `ConfigError`."""
-        if self._token_file and boot_s() - self._read_at_s >= _TOKEN_AGE_S_MAX:
-            self._token, self._read_at_s = _read_text(self._token_file), boot_s()
+        if self._token_file and boot_s() - self._token_read_boot >= _TOKEN_AGE_S_MAX:
+            self._token, self._token_read_boot = _read_text(self._token_file), boot_s()
         return f"Bearer {self._token}" if self._token else ""
 
 
@@ -118,29 +118,29 @@ def _build_config(directory: Path, cluster: _Cluster, user: _User) -> StaticConf
     if not (cluster.server.startswith("https://") and (token or has_certificate)):
         return None
     config = StaticConfig(cluster.server.rstrip("/"), token, cluster.tls_server_name)
-    for argument, data, file in (
+    for option_name, base64_data, file_name in (
         ("ca_certs", cluster.certificate_authority_data, cluster.certificate_authority),
         ("cert_file", user.client_certificate_data, user.client_certificate),
         ("key_file", user.client_key_data, user.client_key),
     ):
-        if data:
-            config.tls_files[argument] = _temporary_file(config, base64.b64decode(data))
-        elif file:
-            if not is_file(directory / file):
+        if base64_data:
+            config.tls_files[option_name] = _write_temp_file(config, base64.b64decode(base64_data))
+        elif file_name:
+            if not is_file(directory / file_name):
                 return None
-            config.tls_files[argument] = str(directory / file)
+            config.tls_files[option_name] = str(directory / file_name)
     return config
 
 
-def _entry(whole: Mapping[str, list[dict[str, object]]], kind: str, name: object) -> dict[str, str]:
+def _entry(doc: Mapping[str, list[dict[str, object]]], kind: str, name: object) -> dict[str, str]:
     """Return the only entry of this kind and name. Raises `ValueError` for none or several."""
-    (entry,) = (item[kind] for item in whole[f"{kind}s"] if item["name"] == name)
+    (entry,) = (item[kind] for item in doc[f"{kind}s"] if item["name"] == name)
     if not isinstance(entry, dict):
         raise TypeError(f"the {kind} is not a mapping")
     return entry
 
 
-def _temporary_file(owner: StaticConfig, content: bytes) -> str:
+def _write_temp_file(owner: StaticConfig, content: bytes) -> str:
     """Write a private file that lasts as long as ``owner``: `ssl` loads keys only from files."""
     descriptor, name = tempfile.mkstemp(prefix="dnslb-kubeconfig-")
     weakref.finalize(owner, Path(name).unlink, missing_ok=True)

@@ -21,11 +21,11 @@ class CancellableCall:
     ``deadline`` is its deadline on the boot clock.
     """
 
-    def __init__(self, ends_at: float) -> None:
-        self.deadline = ends_at
+    def __init__(self, deadline_boot: float) -> None:
+        self.deadline = deadline_boot
         self._lock = threading.Lock()
         self._is_abandoned = False
-        self._release: Callable[[], None] | None = None
+        self._release_callback: Callable[[], None] | None = None
 
     @property
     def remaining_s(self) -> float:
@@ -37,7 +37,7 @@ class CancellableCall:
         """Mark the call as abandoned, and release the resource that it holds."""
         with self._lock:
             self._is_abandoned = True
-            release, self._release = self._release, None
+            release, self._release_callback = self._release_callback, None
         if release is not None:
             release()
 
@@ -45,7 +45,7 @@ class CancellableCall:
         """Have ``release`` called once, from either thread, when the call is abandoned."""
         with self._lock:
             if not self._is_abandoned:
-                self._release = release
+                self._release_callback = release
                 return
         release()
 
@@ -57,10 +57,10 @@ def cancellable_call() -> CancellableCall:
 
 
 async def run_in_thread(
-    work: Callable[[], _T], limiter: trio.CapacityLimiter, cancellable: CancellableCall
+    func: Callable[[], _T], limiter: trio.CapacityLimiter, call_state: CancellableCall
 ) -> _T:
     try:
-        return await trio.to_thread.run_sync(work, abandon_on_cancel=True, limiter=limiter)
+        return await trio.to_thread.run_sync(func, abandon_on_cancel=True, limiter=limiter)
     except trio.Cancelled:
-        cancellable.abandon()
+        call_state.abandon()
         raise

@@ -21,9 +21,9 @@ def raise_descriptor_limit() -> None:
 
     The usual soft limit of 1,024 protects programs that call select(2), which dnslb does not.
     """
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    soft_limit, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     target_limit = DESCRIPTORS_MAX if hard == resource.RLIM_INFINITY else min(hard, DESCRIPTORS_MAX)
-    if soft != resource.RLIM_INFINITY and soft < target_limit:
+    if soft_limit != resource.RLIM_INFINITY and soft_limit < target_limit:
         with contextlib.suppress(ValueError, OSError):  # A sandbox may forbid raising the limit.
             resource.setrlimit(resource.RLIMIT_NOFILE, (target_limit, hard))
 

@@ -22,8 +22,8 @@ T = TypeVar("T")
 class BackgroundCall(Generic[T]):
     """A blocking call that starts immediately in its own daemon thread."""
 
-    def __init__(self, work: Callable[[], T]) -> None:
-        self._work = work
+    def __init__(self, func: Callable[[], T]) -> None:
+        self._func = func
         self._results: list[T] = []
         self._error: BaseException | None = None
         self._thread = threading.Thread(target=self._run, name="dnslb file", daemon=True)
@@ -31,7 +31,7 @@ class BackgroundCall(Generic[T]):
 
     def _run(self) -> None:
         try:
-            self._results.append(self._work())
+            self._results.append(self._func())
         except BaseException as error:  # noqa: BLE001  raised again by `result`
             self._error = error
 
@@ -39,12 +39,12 @@ class BackgroundCall(Generic[T]):
     def is_done(self) -> bool:
         return not self._thread.is_alive()
 
-    def result(self, wait_s: float) -> T:
+    def result(self, timeout_s: float) -> T:
         """Return the call's result or raise its exception.
 
-        Raises `TimeoutError` after ``wait_s`` seconds.
+        Raises `TimeoutError` after ``timeout_s`` seconds.
         """
-        self._thread.join(max(0.0, wait_s))
+        self._thread.join(max(0.0, timeout_s))
         if self._error is not None:
             raise self._error
         if not self._results:
@@ -56,9 +56,9 @@ class BackgroundCall(Generic[T]):
         return self._results[0]
 
 
-def call_with_timeout(work: Callable[[], T]) -> T:
-    """Run ``work`` in a thread and return its result. Raises `TimeoutError` after `FILE_S_MAX`."""
-    return BackgroundCall(work).result(FILE_S_MAX)
+def call_with_timeout(func: Callable[[], T]) -> T:
+    """Run ``func`` in a thread and return its result. Raises `TimeoutError` after `FILE_S_MAX`."""
+    return BackgroundCall(func).result(FILE_S_MAX)
 
 
 def read_file(path: str | Path, bytes_max: int) -> bytes:

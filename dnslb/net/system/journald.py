@@ -31,15 +31,15 @@ def print_error(text: str, stream: TextIO) -> None:
 
 
 class JournaldFormatter(logging.Formatter):
-    """Adds journald priorities to the output of ``lines``, a formatter without timestamps."""
+    """Adds journald priorities to the output of ``base_formatter``, a formatter without timestamps."""
 
-    def __init__(self, lines: logging.Formatter) -> None:
+    def __init__(self, base_formatter: logging.Formatter) -> None:
         super().__init__()
-        self._lines = lines
+        self._base_formatter = base_formatter
 
     def format(self, record: logging.LogRecord) -> str:
         priorities = (priority for level, priority in _LEVELS if record.levelno >= level)
-        return _with_priority(self._lines.format(record), next(priorities, 7))
+        return _with_priority(self._base_formatter.format(record), next(priorities, 7))
 
 
 def _with_priority(text: str, priority: int) -> str:

@@ -125,6 +125,6 @@ def drain_stderr(timeout_s: float) -> None:
         sys.stderr.drain(timeout_s)
 
 
-def dropped_log_lines() -> int:
+def dropped_log_line_count() -> int:
     """Return the number of lines that this process has dropped."""
     return sys.stderr.dropped_lines if isinstance(sys.stderr, LogQueue) else 0

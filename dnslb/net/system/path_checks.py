@@ -12,18 +12,18 @@ from pathlib import Path
 
 
 def exists(path: Path) -> bool:
-    return _mode(path) != 0
+    return _file_mode(path) != 0
 
 
 def is_file(path: Path) -> bool:
-    return stat.S_ISREG(_mode(path))
+    return stat.S_ISREG(_file_mode(path))
 
 
 def is_dir(path: Path) -> bool:
-    return stat.S_ISDIR(_mode(path))
+    return stat.S_ISDIR(_file_mode(path))
 
 
-def _mode(path: Path) -> int:
+def _file_mode(path: Path) -> int:
     """Return the mode of the file that ``path`` leads to, or 0 if there is none."""
     try:
         return path.stat().st_mode

@@ -16,38 +16,38 @@ _HEADER_BYTES_MAX = 256
 """How much of a file Linux reads to find its interpreter."""
 
 
-def why_not_executable(program: str) -> str | None:
+def not_executable_reason(program: str) -> str | None:
     """Return why ``program``, a path or a name in ``PATH``, cannot be run; None if it can."""
     try:
-        reason = call_with_timeout(partial(_problem, program))
+        reason = call_with_timeout(partial(_find_exec_problem, program))
     except OSError as error:
         reason = error.strerror
     return reason and f"{program!r} cannot be run: {reason}"
 
 
-def _problem(program: str) -> str | None:
+def _find_exec_problem(program: str) -> str | None:
     if (path := shutil.which(program)) is None:
-        return _why_not_found(program)
+        return _not_found_reason(program)
     if not os.access(path, os.R_OK):
         return None  # A binary needs only the execute permission.
     with open(path, "rb") as file:
         header = file.read(_HEADER_BYTES_MAX)
     if not header.startswith(b"#!"):
         return None if b"\0" in header else "it does not start with #! and an interpreter"
-    line = header[2:].partition(b"\n")[0]
-    if line.endswith(b"\r"):
+    shebang_line = header[2:].partition(b"\n")[0]
+    if shebang_line.endswith(b"\r"):
         return "its first line ends in CRLF; convert the file to Unix line endings"
-    argv = [argument for argument in os.fsdecode(line).split() if argument != "-S"]
+    argv = [argument for argument in os.fsdecode(shebang_line).split() if argument != "-S"]
     # `env` looks up the real interpreter, unless an option or a variable comes first.
     is_env = len(argv) > 1 and os.path.basename(argv[0]) == "env"
-    is_looked_up = is_env and not argv[1].startswith("-") and "=" not in argv[1]
-    for interpreter in argv[: 2 if is_looked_up else 1]:
+    env_finds_interpreter = is_env and not argv[1].startswith("-") and "=" not in argv[1]
+    for interpreter in argv[: 2 if env_finds_interpreter else 1]:
         if shutil.which(interpreter) is None:
-            return f"its interpreter {interpreter!r}: {_why_not_found(interpreter)}"
+            return f"its interpreter {interpreter!r}: {_not_found_reason(interpreter)}"
     return None
 
 
-def _why_not_found(program: str) -> str:
+def _not_found_reason(program: str) -> str:
     if "/" not in program:
         return "not found in PATH"
     try:

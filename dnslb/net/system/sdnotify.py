@@ -60,18 +60,18 @@ class SystemdNotifier:
         """Ping the watchdog. Call this at least twice per `watchdog_s`."""
         return self._send("WATCHDOG=1")
 
-    def status(self, sentence: str) -> bool:
+    def notify_status(self, status_text: str) -> bool:
         """Set the status line that ``systemctl status`` shows."""
-        return self._send("", sentence)
+        return self._send("", status_text)
 
-    async def ready_with_retry(self, status: str = "") -> bool:
+    async def notify_ready_with_retry(self, status: str = "") -> bool:
         """Send `ready`, retrying briefly if systemd is busy.
 
         If the message were lost, systemd would kill the process at its start timeout.
         """
         return await self._retry(lambda: self.ready(status))
 
-    async def reloading_with_retry(self) -> bool:
+    async def notify_reloading_with_retry(self) -> bool:
         """Send `notify_reloading`, retrying briefly if systemd is busy.
 
         Without it, a Type=notify-reload unit does not accept `ready` as the end of the reload, and
@@ -100,9 +100,9 @@ class SystemdNotifier:
             since_ping_s += poll_s
             if self.watchdog_s is not None and since_ping_s >= ping_s and self.ping_watchdog():
                 since_ping_s = 0.0
-            sentence = describe()
-            if sentence != last_status and self.status(sentence):
-                last_status = sentence
+            status_text = describe()
+            if status_text != last_status and self.notify_status(status_text):
+                last_status = status_text
             await trio.sleep(poll_s)
 
     def _send(self, state: str, status: str = "") -> bool:

@@ -32,7 +32,7 @@ _DISCARD_INPUT_ARGV = ("/bin/sh", "-c", "command -v cat && exec 3<&0 && { cat <&
 class SubprocessResult(NamedTuple):
     """The result of an external command."""
 
-    code: int | None
+    exit_code: int | None
     """The exit status, or None if the command timed out and was killed."""
     output_tail: str
     """The end of the command's output, as a single line."""
@@ -41,7 +41,7 @@ class SubprocessResult(NamedTuple):
 class CapturedOutput(NamedTuple):
     """The result of an external command whose output is data."""
 
-    code: int | None
+    exit_code: int | None
     """The exit status, or None if the command exceeded a limit and was killed."""
     stdout: bytes
     stderr: bytes
@@ -69,12 +69,12 @@ async def run_command(
     inherits this process's. Raises `OSError` or ValueError if the command cannot be started, and
     `TimeoutError` if starting takes too long.
     """
-    with tempfile.TemporaryFile() as output, tempfile.TemporaryFile() as input_file:
+    with tempfile.TemporaryFile() as output_file, tempfile.TemporaryFile() as input_file:
         input_file.write(stdin)
         input_file.seek(0)
-        process = await _start(arguments, environment, input_file, output, subprocess.STDOUT)
-        code = await _wait_for_exit(process, timeout_s, grace_s)
-        return SubprocessResult(code, _output_tail(output))
+        process = await _spawn(arguments, environment, input_file, output_file, subprocess.STDOUT)
+        exit_code = await _wait_for_exit(process, timeout_s, grace_s)
+        return SubprocessResult(exit_code, _output_tail(output_file))
 
 
 async def capture_command(
@@ -94,7 +94,7 @@ async def capture_command(
     """
     await trio.lowlevel.checkpoint()  # The start is shielded, so do not begin it when cancelled.
     pipe = subprocess.PIPE
-    process = await _start(arguments, environment, subprocess.DEVNULL, pipe, pipe)
+    process = await _spawn(arguments, environment, subprocess.DEVNULL, pipe, pipe)
     assert process.stdout is not None
     assert process.stderr is not None
     stdout, stderr = _Pipe(process.stdout), _Pipe(process.stderr)
@@ -108,16 +108,16 @@ async def capture_command(
                 await stdout.eof_event.wait()
             timeout_scope.relative_deadline = OUTPUT_GRACE_S
     finally:
-        code = process.poll()
-        is_left_open = code == 0 and needs_all_output and not stdout.eof_event.is_set()
+        exit_code = process.poll()
+        is_left_open = exit_code == 0 and needs_all_output and not stdout.eof_event.is_set()
         if is_left_open:
-            code = None
-        if code != 0:
-            await _kill(process)
+            exit_code = None
+        if exit_code != 0:
+            await _kill_process_group(process)
         with trio.CancelScope(shield=True):
             for output_pipe in (stdout, stderr):
-                await output_pipe.close(keeps_writers=code == 0)
-    return CapturedOutput(code, bytes(stdout.data), bytes(stderr.data), is_left_open)
+                await output_pipe.close(keeps_writers=exit_code == 0)
+    return CapturedOutput(exit_code, bytes(stdout.data), bytes(stderr.data), is_left_open)
 
 
 class _Pipe:
@@ -129,17 +129,17 @@ class _Pipe:
         self.data = bytearray()
         self.eof_event = trio.Event()
 
-    async def read_up_to(self, bytes_max: int, on_excess: trio.CancelScope) -> None:
-        async for data in self._stream:
-            self.data += data
+    async def read_up_to(self, bytes_max: int, cancel_scope: trio.CancelScope) -> None:
+        async for chunk in self._stream:
+            self.data += chunk
             if len(self.data) > bytes_max:
-                on_excess.cancel()
+                cancel_scope.cancel()
                 return
         self.eof_event.set()
 
     async def keep_tail(self) -> None:
-        async for data in self._stream:
-            self.data += data
+        async for chunk in self._stream:
+            self.data += chunk
             del self.data[:-STDERR_BYTES_MAX]
         self.eof_event.set()
 
@@ -153,7 +153,7 @@ class _Pipe:
             os.set_blocking(self._stream.fileno(), True)
             try:
                 null, path = subprocess.DEVNULL, {"PATH": os.defpath}
-                shell = await _start(_DISCARD_INPUT_ARGV, path, self._stream.fileno(), null, null)
+                shell = await _spawn(_DISCARD_INPUT_ARGV, path, self._stream.fileno(), null, null)
                 if await _wait_for_exit(shell, START_S_MAX, 0.0) != 0:
                     raise OSError("cannot run cat")
             except OSError as error:
@@ -161,7 +161,7 @@ class _Pipe:
         await self._stream.aclose()
 
 
-async def _start(
+async def _spawn(
     arguments: Sequence[str],
     environment: Mapping[str, str] | None,
     stdin: IO[bytes] | int,
@@ -181,7 +181,7 @@ async def _start(
     raise TimeoutError("the command did not start in time")
 
 
-async def _kill(process: trio.Process) -> None:
+async def _kill_process_group(process: trio.Process) -> None:
     # All processes of the group may have exited, or may run as another user.
     with suppress(ProcessLookupError, PermissionError):
         os.killpg(process.pid, signal.SIGKILL)
@@ -199,11 +199,11 @@ async def _wait_for_exit(process: trio.Process, timeout_s: float, grace_s: float
         raise
     finally:
         if process.returncode is None:
-            await _kill(process)
+            await _kill_process_group(process)
     return None
 
 
-def _output_tail(output: IO[bytes]) -> str:
-    size = output.seek(0, os.SEEK_END)
-    output.seek(max(0, size - OUTPUT_EXCERPT_MAX))
-    return single_line(output.read(OUTPUT_EXCERPT_MAX).decode(errors="replace"))
+def _output_tail(output_file: IO[bytes]) -> str:
+    size = output_file.seek(0, os.SEEK_END)
+    output_file.seek(max(0, size - OUTPUT_EXCERPT_MAX))
+    return single_line(output_file.read(OUTPUT_EXCERPT_MAX).decode(errors="replace"))

@@ -38,30 +38,30 @@ class PasswordExpiry:
     is_expired: bool = False
     """Whether AutoDNS reports the password as already expired."""
 
-    def severity(self, wall: float) -> Severity | None:
-        """Return the alert severity at time ``wall``, or None if no alert is due."""
-        days = self._days_left(wall)
-        if days is None or days > WARN_DAYS:
+    def severity(self, now_wall: float) -> Severity | None:
+        """Return the alert severity at time ``now_wall``, or None if no alert is due."""
+        days_left = self._days_left(now_wall)
+        if days_left is None or days_left > WARN_DAYS:
             return None
-        return "critical" if days <= CRITICAL_DAYS else "warning"
+        return "critical" if days_left <= CRITICAL_DAYS else "warning"
 
-    def message(self, wall: float) -> str:
-        days = self._days_left(wall)
-        if days is None:
+    def message(self, now_wall: float) -> str:
+        days_left = self._days_left(now_wall)
+        if days_left is None:
             return "the expiry date of the AutoDNS password is unknown"
-        if days <= 0:
+        if days_left <= 0:
             return "the AutoDNS password has expired: AutoDNS may reject all DNS updates"
-        whole_days = int(days)
-        when = "in less than a day" if not whole_days else f"in {plural(whole_days, 'day')}"
+        whole_days = int(days_left)
+        eta = "in less than a day" if not whole_days else f"in {plural(whole_days, 'day')}"
         return (
-            f"the AutoDNS password expires {when}; after that, AutoDNS will reject all DNS updates"
+            f"the AutoDNS password expires {eta}; after that, AutoDNS will reject all DNS updates"
         )
 
-    def _days_left(self, wall: float) -> float | None:
+    def _days_left(self, now_wall: float) -> float | None:
         """Return the days left until the password expires, or None if that is unknown."""
         if self.is_expired:
             return 0.0
-        return None if self.expires_wall is None else (self.expires_wall - wall) / _DAY_S
+        return None if self.expires_wall is None else (self.expires_wall - now_wall) / _DAY_S
 
 
 async def fetch_password_expiry(http: AutoDnsHttp) -> PasswordExpiry:
@@ -72,18 +72,18 @@ async def fetch_password_expiry(http: AutoDnsHttp) -> PasswordExpiry:
     second factor, which they do not need.
     """
     body = {"user": http.username, "password": http.password(), "context": http.context}
-    login = AutoDnsRequest(
+    login_request = AutoDnsRequest(
         "POST", "/login", "checking the password expiry", body, is_auth_call=True, headers={}
     )
     async with http.connection() as connection:
-        response = await connection.request(login, RequestPriority.ROUTINE)
+        response = await connection.request(login_request, RequestPriority.ROUTINE)
         if session_id := response.headers.get(SESSION_HEADER.lower()):
             headers = {SESSION_HEADER: session_id, CONTEXT_HEADER: str(http.context)}
-            logout = AutoDnsRequest(
+            logout_request = AutoDnsRequest(
                 "DELETE", "/logout", "logging out", is_auth_call=True, headers=headers
             )
             try:
-                await connection.request(logout, RequestPriority.ROUTINE)
+                await connection.request(logout_request, RequestPriority.ROUTINE)
             except ProviderError as error:
                 # A failed logout is only logged, because the session expires by itself after ten
                 # minutes.
@@ -96,18 +96,18 @@ async def fetch_password_expiry(http: AutoDnsHttp) -> PasswordExpiry:
 def _parse_expiry(response: AutoDnsResponse) -> PasswordExpiry:
     user = response.data[0] if response.data and isinstance(response.data[0], dict) else {}
     text = user.get("passwordExpires")
-    wall = None
+    expires_wall = None
     if isinstance(text, str):
         try:
             expiry = datetime.fromisoformat(text)
         except ValueError:
             log.warning("AutoDNS returned an invalid password expiry date: %.40r", text)
         else:
-            wall = (expiry if expiry.tzinfo else expiry.replace(tzinfo=UTC)).timestamp()
-    return PasswordExpiry(wall, user.get("passwordExpired") is True)
+            expires_wall = (expiry if expiry.tzinfo else expiry.replace(tzinfo=UTC)).timestamp()
+    return PasswordExpiry(expires_wall, user.get("passwordExpired") is True)
 
 
-REJECTED_KIND, PASSWORD, SUBJECT = Kind.CREDENTIALS_REJECTED, Kind.PASSWORD_EXPIRY, "autodns"
+REJECTED_KIND, PASSWORD_KIND, SUBJECT = Kind.CREDENTIALS_REJECTED, Kind.PASSWORD_EXPIRY, "autodns"
 FIRST_CHECK_DELAY_S = 60.0
 CHECK_INTERVAL_S = 86_400.0
 CHECK_RETRY_S = 3600.0
@@ -139,21 +139,21 @@ class AccountMonitor:
             if rejection.value is None:
                 self._alerts.clear(REJECTED_KIND)
             else:
-                step = await self._next_step()
+                next_step = await self._next_step()
                 error = str(rejection.value)
                 facts = AlertFacts(provider_error=error)
-                self._alerts.put("critical", REJECTED_KIND, SUBJECT, error, step, facts)
+                self._alerts.put("critical", REJECTED_KIND, SUBJECT, error, next_step, facts)
             await rejection.wait_changed(revision)
 
     async def _next_step(self) -> str:
-        step = (
+        next_step = (
             "fix the credentials, then reload (SIGHUP); changing the user or context requires "
             "a restart"
         )
         if self._http.password_file is None:
-            return step
+            return next_step
         file = await trio.to_thread.run_sync(format_path_with_mtime, self._http.password_file.path)
-        return f"{step}; a new password in {file} is picked up automatically"
+        return f"{next_step}; a new password in {file} is picked up automatically"
 
     async def _check_password_daily(self) -> None:
         while True:
@@ -174,15 +174,15 @@ class AccountMonitor:
         return CHECK_INTERVAL_S
 
     def _update_expiry_alert(self, expiry: PasswordExpiry) -> None:
-        wall = self._clock.now().wall
-        severity = expiry.severity(wall)
+        now_wall = self._clock.now().wall
+        severity = expiry.severity(now_wall)
         if severity is None:
-            self._alerts.clear(PASSWORD)
+            self._alerts.clear(PASSWORD_KIND)
             return
         self._alerts.put(
             severity,
-            PASSWORD,
+            PASSWORD_KIND,
             SUBJECT,
-            expiry.message(wall),
+            expiry.message(now_wall),
             "set a new password at AutoDNS and in autodns-password, then reload (SIGHUP)",
         )

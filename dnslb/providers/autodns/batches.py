@@ -60,12 +60,12 @@ def bulk_body(changes: Iterable[PendingEdits]) -> Mapping[str, object]:
 
     Each zone is named explicitly, as it was read, and never selected by a query or a template.
     """
-    objects = []
-    for view, edits in changes:
-        metadata = metadata_of(view.contents)
+    zone_objects = []
+    for snapshot, edits in changes:
+        metadata = metadata_of(snapshot.contents)
         zone_fields = {"origin": metadata.origin, "virtualNameServer": metadata.name_server}
-        objects.append({**zone_fields, **patch_body(view.zone, edits)})
-    return {"objects": objects}
+        zone_objects.append({**zone_fields, **patch_body(snapshot.zone, edits)})
+    return {"objects": zone_objects}
 
 
 def bulk_errors(
@@ -75,12 +75,12 @@ def bulk_errors(
 
     A zone that is missing from the response, or has contradictory results, gets `OutcomeUnknown`.
     """
-    responses: dict[str, list[AutoDnsResponse]] = {}
+    responses_by_zone: dict[str, list[AutoDnsResponse]] = {}
     for envelope in _zone_results(response.data):
-        responses.setdefault(_zone_of(envelope), []).append(
+        responses_by_zone.setdefault(_zone_of(envelope), []).append(
             with_envelope(AutoDnsResponse(response.status), envelope)
         )
-    return {zone: _zone_error(responses.get(zone, ()), zone) for zone in zones}
+    return {zone: _zone_error(responses_by_zone.get(zone, ()), zone) for zone in zones}
 
 
 def _zone_error(responses: Iterable[AutoDnsResponse], zone: str) -> ProviderError | None:
@@ -169,7 +169,7 @@ class _SharedTurn(Turn):
 
     @property
     def is_failover(self) -> bool:
-        return any(member.turn.is_failover for member in self._queued_writes)
+        return any(queued_write.turn.is_failover for queued_write in self._queued_writes)
 
 
 class BulkWriteScheduler:
@@ -182,8 +182,8 @@ class BulkWriteScheduler:
     - ``wrap_session``: wraps a session so that its reads are cached in ``zone_cache``.
     - ``refusal``: why AutoDNS refused a bulk request. While it is set, zones are written one by
       one.
-    - ``urgency``: the priority of the reads for zones that have no usable snapshot.
-    - ``gather_s``: how long those reads may delay a batch.
+    - ``priority``: the priority of the reads for zones that have no usable snapshot.
+    - ``batch_wait_s``: how long those reads may delay a batch.
     """
 
     def __init__(
@@ -192,17 +192,17 @@ class BulkWriteScheduler:
         wrap_session: Callable[[ServiceSession], ZoneSession],
         zone_cache: ZoneCache,
         refusal: Watchable[str | None],
-        urgency: RequestPriority = RequestPriority.FINISH,
-        gather_s: float = BATCH_WAIT_S,
+        priority: RequestPriority = RequestPriority.FINISH,
+        batch_wait_s: float = BATCH_WAIT_S,
     ) -> None:
-        self._urgency = urgency
-        self._gather_s = gather_s
+        self._priority = priority
+        self._batch_wait_s = batch_wait_s
         self._service = service
         self._wrap_session = wrap_session
         self._zone_cache = zone_cache
         self._queue: dict[QueuedZoneWrite, None] = {}
-        self._not_empty = trio.Event()
-        self._size = ZONES_INITIAL
+        self._not_empty_event = trio.Event()
+        self._limit = ZONES_INITIAL
         self._is_running = False
         self._refusal = refusal
 
@@ -216,23 +216,23 @@ class BulkWriteScheduler:
 
         ``known`` is a current snapshot of the zone. If it is None, the zone is read first.
         """
-        member = QueuedZoneWrite(
+        queue_entry = QueuedZoneWrite(
             write, None if known is None else PendingEdits(known, write.edits(known))
         )
-        self._queue[member] = None
-        self._not_empty.set()
+        self._queue[queue_entry] = None
+        self._not_empty_event.set()
         try:
-            await member.result_ready.wait()
+            await queue_entry.result_ready.wait()
         except BaseException:
-            if member.result is not None and not isinstance(member.result, ProviderError):
-                await member.result.aclose()
+            if queue_entry.result is not None and not isinstance(queue_entry.result, ProviderError):
+                await queue_entry.result.aclose()
             raise
         finally:
-            self._queue.pop(member, None)
-        assert member.result is not None
-        if isinstance(member.result, ProviderError):
-            raise member.result
-        return member.result
+            self._queue.pop(queue_entry, None)
+        assert queue_entry.result is not None
+        if isinstance(queue_entry.result, ProviderError):
+            raise queue_entry.result
+        return queue_entry.result
 
     async def run(self) -> None:
         """Form batches from the waiting writes until cancelled."""
@@ -241,51 +241,51 @@ class BulkWriteScheduler:
         try:
             while True:
                 while not self._queue:
-                    self._not_empty = trio.Event()
-                    await self._not_empty.wait()
+                    self._not_empty_event = trio.Event()
+                    await self._not_empty_event.wait()
                 await self._dispatch_batch()
         finally:
             self._is_running = False
-            for member in list(self._queue):
+            for write in list(self._queue):
                 self._resolve(
-                    member, ProviderTemporary("the update was not sent: dnslb is shutting down")
+                    write, ProviderTemporary("the update was not sent: dnslb is shutting down")
                 )
 
-    def _resolve(self, member: QueuedZoneWrite, result: PreparedWrite | ProviderError) -> None:
-        self._queue.pop(member, None)
-        member.resolve(result)
+    def _resolve(self, queue_entry: QueuedZoneWrite, result: PreparedWrite | ProviderError) -> None:
+        self._queue.pop(queue_entry, None)
+        queue_entry.resolve(result)
 
     async def _dispatch_batch(self) -> None:
         """Assemble and dispatch one batch.
 
         More zones can join while it waits for the rate limit.
         """
-        session = self._service.session(urgency=self._urgency)
-        work = self._wrap_session(session)
+        session = self._service.session(urgency=self._priority)
+        wrapper = self._wrap_session(session)
         try:
-            if not await self._read_waiting_zones(work):
-                await work.aclose()
+            if not await self._read_waiting_zones(wrapper):
+                await wrapper.aclose()
                 return
             await session.acquire_permit()
         except BaseException:
-            await work.aclose()
+            await wrapper.aclose()
             raise
-        members = self._select_zones()
-        if len(members) == 1:
-            (member,) = members
-            assert member.pending_edits is not None
-            session.purpose = member.write.purpose
-            self._resolve(member, PreparedDirectWrite(work, member.write, member.pending_edits))
+        queued_writes = self._select_zones()
+        if len(queued_writes) == 1:
+            (write,) = queued_writes
+            assert write.pending_edits is not None
+            session.purpose = write.write.purpose
+            self._resolve(write, PreparedDirectWrite(wrapper, write.write, write.pending_edits))
             return
         try:
-            if members:
-                batch = BulkRequest(session, members, self._zone_cache)
-                for member in members:
-                    self._resolve(member, BatchedWrite(batch, member))
+            if queued_writes:
+                batch = BulkRequest(session, queued_writes, self._zone_cache)
+                for write in queued_writes:
+                    self._resolve(write, BatchedWrite(batch, write))
                 await batch.done_event.wait()
                 self._adapt_batch_size(batch)
         finally:
-            await work.aclose()
+            await wrapper.aclose()
 
     async def _read_waiting_zones(self, session: ZoneSession) -> bool:
         """Read the waiting zones that have no snapshot, and return whether any write is ready.
@@ -293,25 +293,25 @@ class BulkWriteScheduler:
         At least one zone is always read, so that dnslb notices if another instance has taken over
         the ownership markers.
         """
-        began_mono, is_fresh = mono_s(), False
+        began_mono, has_fresh_read = mono_s(), False
         while self._queue:
-            unread = [member for member in self._failovers_first() if member.pending_edits is None]
-            ready_count = len(self._queue) - len(unread)
-            is_due = ready_count >= self._size or mono_s() - began_mono > self._gather_s
-            if any(member.turn.is_failover for member in self._queue):
-                is_due |= not (unread and unread[0].turn.is_failover)
-            if is_fresh and ready_count and (is_due or not unread):
+            backlog = [write for write in self._failovers_first() if write.pending_edits is None]
+            ready_count = len(self._queue) - len(backlog)
+            is_due = ready_count >= self._limit or mono_s() - began_mono > self._batch_wait_s
+            if any(write.turn.is_failover for write in self._queue):
+                is_due |= not (backlog and backlog[0].turn.is_failover)
+            if has_fresh_read and ready_count and (is_due or not backlog):
                 return True
-            member = unread[0] if unread else next(iter(self._queue))
+            queued_write = backlog[0] if backlog else next(iter(self._queue))
             try:
-                pending_edits = await session.compute_edits(member.write)
+                pending_edits = await session.compute_edits(queued_write.write)
             except ProviderError as error:
-                self._resolve(member, error)
+                self._resolve(queued_write, error)
                 continue
             if pending_edits.edits:
-                member.pending_edits, is_fresh = pending_edits, True
+                queued_write.pending_edits, has_fresh_read = pending_edits, True
             else:
-                self._resolve(member, NoOpWrite(member.write))
+                self._resolve(queued_write, NoOpWrite(queued_write.write))
         return False
 
     def _failovers_first(self) -> list[QueuedZoneWrite]:
@@ -324,69 +324,69 @@ class BulkWriteScheduler:
         request.
         """
         selected_writes: list[QueuedZoneWrite] = []
-        changes = 0
-        for member in self._failovers_first():
-            if member.pending_edits is None:
+        n_edits = 0
+        for queued_write in self._failovers_first():
+            if queued_write.pending_edits is None:
                 continue
-            view, edits = member.pending_edits
-            if metadata_of(view.contents).domainsafe:
+            snapshot, edits = queued_write.pending_edits
+            if metadata_of(snapshot.contents).has_domainsafe:
                 if not selected_writes:
-                    return [member]
+                    return [queued_write]
                 continue
-            changes += len(edits)
-            if selected_writes and (len(selected_writes) >= self._size or changes > CHANGES_MAX):
+            n_edits += len(edits)
+            if selected_writes and (len(selected_writes) >= self._limit or n_edits > CHANGES_MAX):
                 break
-            selected_writes.append(member)
+            selected_writes.append(queued_write)
         return selected_writes
 
     def _adapt_batch_size(self, batch: BulkRequest) -> None:
         """Adapt the batch size to the last request, or stop batching if AutoDNS refused it."""
         if batch.refusal is not None:
             self._refusal.set(batch.refusal)
-            for member in list(self._queue):
+            for queued_write in list(self._queue):
                 self._resolve(
-                    member,
+                    queued_write,
                     ProviderTemporary(
                         "AutoDNS refused bulk updates; this update will be sent separately"
                     ),
                 )
         elif batch.is_outcome_unknown:
-            self._size = max(ZONES_MIN, batch.sent // 4)
+            self._limit = max(ZONES_MIN, batch.sent // 4)
         elif batch.sent:
-            target_size = int(batch.sent * BATCH_TARGET_S / max(batch.took_s, 0.001))
-            limit = min(ZONES_MAX, max(self._size, 2 * batch.sent))
-            self._size = max(ZONES_MIN, min(target_size, limit))
+            target_size = int(batch.sent * BATCH_TARGET_S / max(batch.duration_s, 0.001))
+            size_max = min(ZONES_MAX, max(self._limit, 2 * batch.sent))
+            self._limit = max(ZONES_MIN, min(target_size, size_max))
 
 
 class BulkRequest:
     """One bulk request that carries the changes of several zones."""
 
     def __init__(
-        self, session: AutoDnsSession, members: list[QueuedZoneWrite], zone_cache: ZoneCache
+        self, session: AutoDnsSession, queued_writes: list[QueuedZoneWrite], zone_cache: ZoneCache
     ) -> None:
         self._session = session
         self._zone_cache = zone_cache
-        self._awaited_writes = set(members)
+        self._awaited_writes = set(queued_writes)
         self._ready_writes: list[QueuedZoneWrite] = []
-        self._all_arrived = trio.Event()
+        self._all_ready_event = trio.Event()
         self._errors: Mapping[str, ProviderError | None] = {}
         self.done_event = trio.Event()
         # The number of zones that the request carried; 0 until it is sent.
         self.sent = 0
         # The time from sending the request to its response.
-        self.took_s = 0.0
+        self.duration_s = 0.0
         # Whether the outcome of the whole request is unknown.
         self.is_outcome_unknown = False
         # The error message, if AutoDNS refused the request as a whole.
         self.refusal: str | None = None
 
-    def stop_waiting_for(self, member: QueuedZoneWrite) -> None:
+    def stop_waiting_for(self, queued_write: QueuedZoneWrite) -> None:
         """Stop holding the batch back for one zone's write, which is now ready to be sent or was
         abandoned.
         """
-        self._awaited_writes.discard(member)
+        self._awaited_writes.discard(queued_write)
         if not self._awaited_writes:
-            self._all_arrived.set()
+            self._all_ready_event.set()
             if not self._ready_writes:
                 self.done_event.set()
 
@@ -417,26 +417,26 @@ class BulkRequest:
         )
         try:
             with trio.move_on_after(LEASE_CHECK_WAIT_S):
-                await self._all_arrived.wait()
+                await self._all_ready_event.wait()
             self.sent = len(self._ready_writes)
             began_mono = mono_s()
             self._errors = await self._exchange()
-            self.took_s = mono_s() - began_mono
+            self.duration_s = mono_s() - began_mono
         finally:
             self.done_event.set()
-        for member in self._ready_writes:
+        for write in self._ready_writes:
             # Read back only changes to records. A write of the ownership marker is verified by
             # the controller's next read of the zone.
-            if self._errors[member.write.zone] is None and isinstance(member.write, PlanWrite):
-                self._zone_cache.schedule_read_back(member.write)
+            if self._errors[write.write.zone] is None and isinstance(write.write, PlanWrite):
+                self._zone_cache.schedule_read_back(write.write)
 
     async def _exchange(self) -> Mapping[str, ProviderError | None]:
         """Send the bulk request, and return each zone's error (None if accepted)."""
         changes = []
-        for member in self._ready_writes:
-            assert member.pending_edits is not None
-            self._zone_cache.invalidate(member.write.zone)
-            changes.append(member.pending_edits)
+        for queued_write in self._ready_writes:
+            assert queued_write.pending_edits is not None
+            self._zone_cache.invalidate(queued_write.write.zone)
+            changes.append(queued_write.pending_edits)
         action = f"updating {len(changes)} zones"
         ctid = self._session.purpose = self._ready_writes[0].write.purpose
         try:
@@ -453,13 +453,13 @@ class BulkRequest:
         except ProviderError as error:
             self.is_outcome_unknown = isinstance(error, OutcomeUnknown)
             return self._error_for_all_zones(error)
-        zones = [member.write.zone for member in self._ready_writes]
+        zones = [queued_write.write.zone for queued_write in self._ready_writes]
         fields = {"zones": len(zones), "stid": response.stid, "ctid": ctid}
         log.info("AutoDNS responded to the bulk request for %s", action, extra={"fields": fields})
         return bulk_errors(response, zones)
 
     def _error_for_all_zones(self, error: ProviderError) -> Mapping[str, ProviderError | None]:
-        return {member.write.zone: copy(error) for member in self._ready_writes}
+        return {queued_write.write.zone: copy(error) for queued_write in self._ready_writes}
 
 
 class BatchedWrite:
@@ -468,16 +468,16 @@ class BatchedWrite:
     `send` returns once AutoDNS accepts the change; the zone is read back later.
     """
 
-    def __init__(self, batch: BulkRequest, member: QueuedZoneWrite) -> None:
+    def __init__(self, batch: BulkRequest, queued_write: QueuedZoneWrite) -> None:
         self._batch = batch
-        self._member = member
+        self._queued_write = queued_write
 
     async def send(self) -> WriteReceipt:
-        await self._batch.send(self._member)
-        return self._member.write.promised
+        await self._batch.send(self._queued_write)
+        return self._queued_write.write.promised
 
     async def aclose(self) -> None:
-        self._batch.stop_waiting_for(self._member)
+        self._batch.stop_waiting_for(self._queued_write)
         await trio.lowlevel.checkpoint()
 
 

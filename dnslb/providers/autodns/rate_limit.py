@@ -117,16 +117,16 @@ class AutoDnsRateLimiter:
         self._tickets: list[_Ticket] = []
         self._sequence_numbers = itertools.count()
 
-    async def acquire(self, urgency: RequestPriority) -> Permit:
+    async def acquire(self, priority: RequestPriority) -> Permit:
         """Wait for a permit and return it. A cancelled wait consumes no token."""
         await trio.lowlevel.checkpoint()
         self._ensure_started()
-        ticket = _Ticket(urgency, next(self._sequence_numbers))
+        ticket = _Ticket(priority, next(self._sequence_numbers))
         heapq.heappush(self._tickets, ticket)
         self._wake_next()
         try:
-            while (free_mono := self._earliest_mono(ticket)) > mono_s():
-                with trio.CancelScope(deadline=free_mono):
+            while (ready_mono := self._earliest_permit_mono(ticket)) > mono_s():
+                with trio.CancelScope(deadline=ready_mono):
                     await ticket.wakeup.wait()
                 ticket.wakeup = trio.Event()
             self._active_permit = Permit(self)
@@ -147,7 +147,7 @@ class AutoDnsRateLimiter:
         if self._due_mono < 0:
             self._due_mono = mono_s() + self._interval_s
 
-    def _earliest_mono(self, ticket: _Ticket) -> float:
+    def _earliest_permit_mono(self, ticket: _Ticket) -> float:
         """Return the earliest time at which ``ticket`` may get a permit; infinity unless it is
         first.
         """

@@ -22,12 +22,12 @@ from dnslb.errors import (
 )
 from dnslb.model.sanitize_text import single_line, truncate
 
-RECORD_MISSING, RECORD_PRESENT = "EF02021", "EF02022"
-_STALE_READ_CODES = frozenset({RECORD_MISSING, RECORD_PRESENT})
+RECORD_MISSING_CODE, RECORD_PRESENT_CODE = "EF02021", "EF02022"
+_STALE_READ_CODES = frozenset({RECORD_MISSING_CODE, RECORD_PRESENT_CODE})
 _CODE_ADVICE = {
     "EF01000": "a value is missing or invalid; a wrong autodns-context can also cause this error",
-    RECORD_MISSING: "a record to be removed does not exist",
-    RECORD_PRESENT: "a record to be added already exists",
+    RECORD_MISSING_CODE: "a record to be removed does not exist",
+    RECORD_PRESENT_CODE: "a record to be added already exists",
 }
 _CODE = re.compile(r"[A-Z]{1,2}[0-9]{1,12}")
 _STID_PATTERN = re.compile(r"[A-Za-z0-9._-]{1,64}")
@@ -35,7 +35,7 @@ TEXT_LENGTH_MAX, EXCERPT_LENGTH_MAX = 4096, 160
 RETRY_AFTER_S_MAX = 300.0
 SERVER_ERROR_RETRY_S = 5.0
 MESSAGES_MAX = 50
-_DEPTH_MAX = 4
+_MESSAGE_DEPTH_MAX = 4
 
 
 class CredentialsRejected(ProviderRefusal):
@@ -64,7 +64,7 @@ class AutoDnsResponse:
     stid: str = ""
     """The server transaction id."""
     data: tuple[object, ...] = ()
-    summary: int | None = None
+    total_count: int | None = None
     """The total number of search results, if the response includes it."""
     retry_after_s: float | None = None
     keep_alive: bool = True
@@ -91,7 +91,7 @@ class AutoDnsResponse:
 
 def parse_response(status: int, headers: Mapping[str, str], body: bytes) -> AutoDnsResponse:
     """Parse an HTTP response, whose header names must be lower case. Never raises on bad input."""
-    retry_after_s = _retry_after_s(headers.get("retry-after", ""))
+    retry_after_s = _parse_retry_after_s(headers.get("retry-after", ""))
     keep_alive = "close" not in headers.get("connection", "").lower()
     base_response = AutoDnsResponse(
         status, retry_after_s=retry_after_s, keep_alive=keep_alive, headers=headers
@@ -112,12 +112,12 @@ def with_envelope(base_response: AutoDnsResponse, envelope: object) -> AutoDnsRe
     if not isinstance(envelope, dict) or not isinstance(envelope.get("status"), dict):
         return base_response
     status_object = envelope["status"]
-    messages = list(_messages(envelope.get("messages"), 0))[:MESSAGES_MAX]
+    messages = list(_flatten_messages(envelope.get("messages"), 0))[:MESSAGES_MAX]
     texts = [_printable_text(message.get("text")) for message in messages] + [
         _printable_text(status_object.get("text"))
     ]
-    data, subject = envelope.get("data"), envelope.get("object")
-    summary = subject.get("summary") if isinstance(subject, dict) else None
+    data, result_object = envelope.get("data"), envelope.get("object")
+    total = result_object.get("summary") if isinstance(result_object, dict) else None
     return replace(
         base_response,
         kind=_text_if_matches(re.compile(r"[A-Z_]{1,32}"), status_object.get("type")),
@@ -127,7 +127,7 @@ def with_envelope(base_response: AutoDnsResponse, envelope: object) -> AutoDnsRe
         text=next(filter(None, texts), ""),
         stid=_text_if_matches(_STID_PATTERN, envelope.get("stid")),
         data=tuple(data) if isinstance(data, list) else (),
-        summary=summary if isinstance(summary, int) and not isinstance(summary, bool) else None,
+        total_count=total if isinstance(total, int) and not isinstance(total, bool) else None,
     )
 
 
@@ -146,41 +146,41 @@ def error_for_read(response: AutoDnsResponse, action: str) -> ProviderError | No
             response.retry_after_s or SERVER_ERROR_RETRY_S,
         )
     if 400 <= response.status < 500:
-        return _refusal(response, action)
+        return _refusal_error(response, action)
     return ProviderTemporary(
         f"AutoDNS returned an invalid response while {action} ({response})", response.retry_after_s
     )
 
 
-def error_for_write(answer: AutoDnsResponse, action: str) -> ProviderError | None:
+def error_for_write(resp: AutoDnsResponse, action: str) -> ProviderError | None:
     """Return the error in the response to a write, or None if the write was accepted or may have
     been.
 
     If the result is None, the caller must read the zone back to learn whether the change was
     applied.
     """
-    if answer.is_success:
+    if resp.is_success:
         return None
-    if (error := _common_error(answer, action)) is not None:
+    if (error := _common_error(resp, action)) is not None:
         return error
-    if answer.status >= 500 or answer.status == 408:
+    if resp.status >= 500 or resp.status == 408:
         return OutcomeUnknown(
-            f"AutoDNS server error while {action} ({answer}); the outcome is unknown, so the zone "
+            f"AutoDNS server error while {action} ({resp}); the outcome is unknown, so the zone "
             "will be read again"
         )
-    if answer.status < 300 and answer.kind not in ("", "ERROR"):
+    if resp.status < 300 and resp.kind not in ("", "ERROR"):
         return None
-    if answer.status < 300 and not answer.kind:
+    if resp.status < 300 and not resp.kind:
         return OutcomeUnknown(
-            f"AutoDNS returned an invalid response while {action} ({answer}); the outcome is "
+            f"AutoDNS returned an invalid response while {action} ({resp}); the outcome is "
             "unknown, so the zone will be read again"
         )
-    if answer.details & _STALE_READ_CODES:
+    if resp.details & _STALE_READ_CODES:
         return ProviderConflict(
-            f"AutoDNS reported a conflict while {action}: {_advice(answer)} ({answer}); "
+            f"AutoDNS reported a conflict while {action}: {_advice_for_codes(resp)} ({resp}); "
             "the zone has changed since it was read, and will be read again"
         )
-    return _refusal(answer, action)
+    return _refusal_error(resp, action)
 
 
 def _common_error(response: AutoDnsResponse, action: str) -> ProviderError | None:
@@ -212,24 +212,24 @@ def _common_error(response: AutoDnsResponse, action: str) -> ProviderError | Non
     return None
 
 
-def _refusal(response: AutoDnsResponse, action: str) -> ProviderRefusal:
-    advice = _advice(response)
+def _refusal_error(response: AutoDnsResponse, action: str) -> ProviderRefusal:
+    advice = _advice_for_codes(response)
     suffix = f": {advice}" if advice else ""
     return ProviderRefusal(f"AutoDNS refused the request while {action} ({response}){suffix}")
 
 
-def _advice(response: AutoDnsResponse) -> str:
+def _advice_for_codes(response: AutoDnsResponse) -> str:
     return "; ".join(_CODE_ADVICE[code] for code in sorted(response.details & _CODE_ADVICE.keys()))
 
 
-def _messages(value: object, depth: int) -> Iterator[Mapping[str, object]]:
+def _flatten_messages(value: object, depth: int) -> Iterator[Mapping[str, object]]:
     """Yield the messages of a response envelope, including nested ones."""
-    if not isinstance(value, list) or depth > _DEPTH_MAX:
+    if not isinstance(value, list) or depth > _MESSAGE_DEPTH_MAX:
         return
     for message in value[:MESSAGES_MAX]:
         if isinstance(message, dict):
             yield message
-            yield from _messages(message.get("messages"), depth + 1)
+            yield from _flatten_messages(message.get("messages"), depth + 1)
 
 
 def _text_if_matches(pattern: re.Pattern[str], value: object) -> str:
@@ -240,7 +240,7 @@ def _printable_text(value: object) -> str:
     return single_line(value[:TEXT_LENGTH_MAX]) if isinstance(value, str) else ""
 
 
-def _retry_after_s(text: str) -> float | None:
+def _parse_retry_after_s(text: str) -> float | None:
     """Parse a Retry-After header in seconds, or return None.
 
     The date form (RFC 9110 10.2.3) is ignored, because it depends on synchronized clocks.

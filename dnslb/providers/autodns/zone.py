@@ -23,7 +23,7 @@ from dnslb.providers.autodns.responses import AutoDnsResponse
 from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord, ZoneContents
 
 JsonObject = Mapping[str, object]
-PAGE = 1000
+PAGE_SIZE = 1000
 TIMESTAMP_AGE_S_MIN = 5.0
 """The minimum age of a zone's modification timestamp before it is used to detect changes."""
 _TYPES_BLOCKING_NAME = frozenset({"CNAME", "ALIAS", "PROCEED", "PROCEED_MUC", "A", "AAAA"})
@@ -43,7 +43,7 @@ class ListedZone:
 
     zone: str
     name_server: str
-    updated: str = field(default="", compare=False)
+    updated_at: str = field(default="", compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,15 +56,15 @@ class ZoneMetadata:
     """The virtual name server, which identifies the zone together with its name."""
     name_servers: tuple[str, ...] = ()
     """The host names of the zone's authoritative name servers."""
-    domainsafe: bool = False
+    has_domainsafe: bool = False
     """Whether the zone is protected by DomainSafe, which requires a PIN for every change."""
-    updated: str = ""
+    updated_at: str = ""
     """The last-modified timestamp; empty if it is so recent that a later change could share it."""
 
 
 def metadata_of(contents: ZoneContents) -> ZoneMetadata:
-    assert isinstance(contents.basis, ZoneMetadata)
-    return contents.basis
+    assert isinstance(contents.service_data, ZoneMetadata)
+    return contents.service_data
 
 
 # ------------------------------------------------------------------------------- the directory
@@ -73,7 +73,7 @@ def metadata_of(contents: ZoneContents) -> ZoneMetadata:
 def search_body(offset: int) -> dict[str, object]:
     """Build the request for one page of the zone list, unfiltered so that none is missed."""
     return {
-        "view": {"limit": PAGE, "offset": offset, "children": True},
+        "view": {"limit": PAGE_SIZE, "offset": offset, "children": True},
         "orders": [{"key": "name", "type": "ASC"}],
     }
 
@@ -109,7 +109,7 @@ def _text(value: object) -> str:
 # -------------------------------------------------------------------------------------- a zone
 
 
-def to_contents(
+def parse_zone_contents(
     response: AutoDnsResponse, zone: str, name_server: str, names: Collection[str]
 ) -> ZoneContents:
     """Extract the records at ``names`` from the response to a zone read.
@@ -117,25 +117,25 @@ def to_contents(
     Raises `ProviderTemporary` unless the response is the complete zone, and `ProviderRefusal` if it
     is a secondary zone.
     """
-    whole = _validated_zone_object(response, zone, name_server)
-    records_field = whole.get("resourceRecords")
-    raws = [] if records_field is None else records_field
-    if not isinstance(raws, list):
+    body = _validated_zone_object(response, zone, name_server)
+    records_field = body.get("resourceRecords")
+    items = [] if records_field is None else records_field
+    if not isinstance(items, list):
         raise _invalid_response(zone, "its records are not a list")
-    reader = _ZoneParser(zone, names, whole)
-    records = [*reader.records(raws), *reader.main_address()]
-    reader.block_free_text_names()
+    parser = _ZoneParser(zone, names, body)
+    records = [*parser.parse_records(items), *parser.main_address()]
+    parser.block_free_text_names()
     metadata = ZoneMetadata(
-        origin=str(whole["origin"]),
+        origin=str(body["origin"]),
         name_server=name_server,
-        name_servers=_name_servers(whole["nameServers"]),
-        domainsafe=whole.get("domainsafe") is True,
-        updated=_stable_timestamp(_text(whole.get("updated")), response.headers.get("date", "")),
+        name_servers=_name_servers(body["nameServers"]),
+        has_domainsafe=body.get("domainsafe") is True,
+        updated_at=_stable_timestamp(_text(body.get("updated")), response.headers.get("date", "")),
     )
-    wildcards = find_wildcards(zone, names, reader.owners)
-    blocker = domainsafe_blocker(zone) if metadata.domainsafe else None
+    wildcards = find_wildcards(zone, names, parser.record_keys)
+    blocker = domainsafe_blocker(zone) if metadata.has_domainsafe else None
     return ZoneContents(
-        records, len(raws), reader.blockers, metadata, blocker, wildcards, no_cname=reader.no_cname
+        records, len(items), parser.blockers, metadata, blocker, wildcards, no_cname=parser.no_cname
     )
 
 
@@ -146,18 +146,20 @@ def domainsafe_blocker(zone: str) -> Blocker:
     )
 
 
-def _stable_timestamp(updated: str, date: str) -> str:
-    """Return a zone's modification time ``updated``, or "" if it is too recent to detect changes
+def _stable_timestamp(updated_at: str, date_header: str) -> str:
+    """Return a zone's modification time ``updated_at``, or "" if it is too recent to detect changes
     with.
 
-    AutoDNS reports whole seconds, so a second change could get the same timestamp. ``updated`` must
-    therefore be at least `TIMESTAMP_AGE_S_MIN` older than ``date``, the time of AutoDNS's response.
+    AutoDNS reports whole seconds, so a second change could get the same timestamp. ``updated_at``
+    must therefore be at least `TIMESTAMP_AGE_S_MIN` older than ``date_header``, the time of
+    AutoDNS's
+    response.
     """
     try:
-        age = parsedate_to_datetime(date) - datetime.fromisoformat(updated)
+        age = parsedate_to_datetime(date_header) - datetime.fromisoformat(updated_at)
     except (ValueError, TypeError):
         return ""
-    return updated if age.total_seconds() >= TIMESTAMP_AGE_S_MIN else ""
+    return updated_at if age.total_seconds() >= TIMESTAMP_AGE_S_MIN else ""
 
 
 def _validated_zone_object(response: AutoDnsResponse, zone: str, name_server: str) -> JsonObject:
@@ -213,7 +215,7 @@ class _ZoneParser:
         self.blockers: dict[str, Blocker] = {}
         # The names that have any raw zone file line, and therefore cannot hold a CNAME.
         self.no_cname: dict[str, Blocker] = {}
-        self.owners: set[tuple[str, str]] = set()
+        self.record_keys: set[tuple[str, str]] = set()
         """The name and type of every record that was read."""
         self._zone = zone
         self._names = names
@@ -221,16 +223,16 @@ class _ZoneParser:
         soa = zone_json["soa"]
         self._default_ttl = soa.get("ttl") if isinstance(soa, dict) else None
 
-    def records(self, raw_records: Iterable[object]) -> Iterator[ServiceRecord]:
+    def parse_records(self, raw_records: Iterable[object]) -> Iterator[ServiceRecord]:
         for entry in raw_records:
             if not isinstance(entry, dict) or not isinstance(rtype := entry.get("type"), str):
                 raise _invalid_response(self._zone, "a record has no type")
-            name = self._owner(entry.get("name"))
-            self.owners.add((name, rtype.upper()))
+            name = self._owner_name(entry.get("name"))
+            self.record_keys.add((name, rtype.upper()))
             if name in self._names:
-                yield self._record(name, rtype.upper(), entry)
+                yield self._parse_record(name, rtype.upper(), entry)
 
-    def _record(self, name: str, rtype: str, raw_record: JsonObject) -> ServiceRecord:
+    def _parse_record(self, name: str, rtype: str, raw_record: JsonObject) -> ServiceRecord:
         value = raw_record.get("value")
         if rtype not in MANAGED_RTYPES and (rtype != "TXT" or name != marker_name(self._zone)):
             return ServiceRecord(name, rtype, 0, str(value or "?"))
@@ -245,11 +247,11 @@ class _ZoneParser:
 
         That address is a zone setting, not a record. It applies to the apex and usually to www.
         """
-        main = self._zone_json.get("main")
-        text = main.get("address") if isinstance(main, dict) else main
+        main_setting = self._zone_json.get("main")
+        text = main_setting.get("address") if isinstance(main_setting, dict) else main_setting
         if text in (None, ""):
             return
-        if not isinstance(main, dict) or not isinstance(text, str):
+        if not isinstance(main_setting, dict) or not isinstance(text, str):
             raise _invalid_response(self._zone, "its main address is malformed")
         rtype = "AAAA" if ":" in text else "A"
         if (address := address_of(text, rtype)) is None:
@@ -257,9 +259,9 @@ class _ZoneParser:
         # wwwInclude is documented to default to true, so assume that if the field is missing.
         is_www = self._zone_json.get("wwwInclude") is not False
         for name in (self._zone, *([f"www.{self._zone}"] if is_www else [])):
-            self.owners.add((name, rtype))
+            self.record_keys.add((name, rtype))
             if name in self._names:
-                yield ServiceRecord(name, rtype, self._ttl(main.get("ttl")), address)
+                yield ServiceRecord(name, rtype, self._ttl(main_setting.get("ttl")), address)
                 self.blockers[name] = Blocker(
                     f"{name} gets its address {address} from the legacy 'main' setting of "
                     f"{self._zone} at AutoDNS, which dnslb cannot change",
@@ -283,9 +285,9 @@ class _ZoneParser:
             tokens = line.partition(";")[0].split()
             if not tokens or tokens[0].upper() == "$TTL":
                 continue
-            types = {token.upper() for token in tokens}
+            upper_tokens = {token.upper() for token in tokens}
             if not line[0].isspace():
-                owner = self._owner(tokens[0])
+                owner = self._owner_name(tokens[0])
             if owner in self._names:
                 self.no_cname[owner] = Blocker(
                     f"{owner} has a free-text entry at AutoDNS ({line.strip()[:60]!r}), and a "
@@ -295,11 +297,11 @@ class _ZoneParser:
             # $ORIGIN, $INCLUDE and $GENERATE can affect any name.
             blocks_all = tokens[0].startswith("$") or owner == marker_name(self._zone)
             for name in self._names:
-                is_below = owner != self._zone and is_within(name, owner)
+                is_below_owner = owner != self._zone and is_within(name, owner)
                 if (
                     blocks_all
-                    or (name == owner and not _TYPES_BLOCKING_NAME.isdisjoint(types))
-                    or (is_below and not _TYPES_BLOCKING_SUBTREE.isdisjoint(types))
+                    or (name == owner and not _TYPES_BLOCKING_NAME.isdisjoint(upper_tokens))
+                    or (is_below_owner and not _TYPES_BLOCKING_SUBTREE.isdisjoint(upper_tokens))
                 ):
                     self.blockers[name] = Blocker(
                         f"{name} is affected by a free-text entry of {self._zone} at AutoDNS "
@@ -307,7 +309,7 @@ class _ZoneParser:
                         "convert that line into a regular record",
                     )
 
-    def _owner(self, name: object) -> str:
+    def _owner_name(self, name: object) -> str:
         """Return the absolute owner name of a record.
 
         AutoDNS names are relative to the zone unless they end in a dot; the apex is empty or
@@ -345,10 +347,10 @@ def _to_ascii(name: str) -> str:
 
 # ------------------------------------------------------------------------------------- a change
 
-Body = dict[str, list[object]]
+PatchBody = dict[str, list[object]]
 
 
-def patch_body(zone: str, edits: Iterable[RRsetEdit]) -> Body:
+def patch_body(zone: str, edits: Iterable[RRsetEdit]) -> PatchBody:
     """Build the PATCH body that adds and removes individual records, leaving correct ones alone.
 
     Records to remove are sent exactly as they were read, because AutoDNS does not document whether
@@ -359,9 +361,9 @@ def patch_body(zone: str, edits: Iterable[RRsetEdit]) -> Body:
     for edit in edits:
         name, rtype = edit.key
         relative_name = "" if name == zone else name.removesuffix(f".{zone}")
-        same_ttl_values = {record.value for record in edit.present if record.ttl == edit.ttl}
+        same_ttl_values = {record.value for record in edit.old_rrs if record.ttl == edit.ttl}
         kept_values = same_ttl_values & set(edit.values)
-        removals += [r.raw for r in edit.present if r.value not in kept_values or r.ttl != edit.ttl]
+        removals += [r.raw for r in edit.old_rrs if r.value not in kept_values or r.ttl != edit.ttl]
         additions += [
             {"name": relative_name, "ttl": edit.ttl, "type": rtype, "value": value}
             for value in edit.values

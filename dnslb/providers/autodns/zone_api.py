@@ -18,10 +18,10 @@ from dnslb.providers.autodns.zone import (
     ListedZone,
     domainsafe_blocker,
     metadata_of,
+    parse_zone_contents,
     parse_zone_list,
     patch_body,
     search_body,
-    to_contents,
 )
 from dnslb.providers.common.generic_provider import ZONE_MISS_AGE_S_MAX, AsyncCache
 from dnslb.providers.common.service_zone import RRsetEdit, ZoneContents
@@ -78,10 +78,10 @@ class AutoDnsService:
     async def modification_times(self, age_s_max: float) -> Mapping[str, str]:
         """Return each zone's last-modified timestamp as AutoDNS formats it; "" if it has none."""
         zones = await self.zones.get(age_s_max, lambda: self._list_zones(RequestPriority.UNREAD))
-        return {zone: listings[-1].updated for zone, listings in zones.items()}
+        return {zone: listings[-1].updated_at for zone, listings in zones.items()}
 
     async def _list_zones(
-        self, urgency: RequestPriority = RequestPriority.ROUTINE
+        self, priority: RequestPriority = RequestPriority.ROUTINE
     ) -> Mapping[str, tuple[ListedZone, ...]]:
         """Fetch all pages of the account's zone list, grouped by zone name.
 
@@ -89,30 +89,30 @@ class AutoDnsService:
         zone is absent.
         """
         listings: dict[ListedZone, None] = {}
-        total = count = 0
+        total = listed_count = 0
         async with self.http.connection() as connection:
             for page in range(PAGES_MAX):
-                call = AutoDnsRequest(
-                    "POST", "/zone/_search", "listing the zones", search_body(count)
+                request = AutoDnsRequest(
+                    "POST", "/zone/_search", "listing the zones", search_body(listed_count)
                 )
-                response = await connection.request(call, urgency)
+                response = await connection.request(request, priority)
                 zones = parse_zone_list(response)
                 if page == 0:
-                    total = len(zones) if response.summary is None else response.summary
+                    total = len(zones) if response.total_count is None else response.total_count
                     # If the response has no total count, only an empty page marks the end.
-                    has_no_total = response.summary is None
-                elif response.summary is not None and response.summary != total:
+                    has_no_total = response.total_count is None
+                elif response.total_count is not None and response.total_count != total:
                     raise _inconsistent_list_error()
-                count += len(zones)
+                listed_count += len(zones)
                 listings.update(dict.fromkeys(zones))
-                if not zones or (not has_no_total and count >= total):
+                if not zones or (not has_no_total and listed_count >= total):
                     break
             else:
                 raise ProviderRefusal(
-                    f"AutoDNS lists more than {count} zones; use an account with access to "
+                    f"AutoDNS lists more than {listed_count} zones; use an account with access to "
                     "fewer zones"
                 )
-        if len(listings) != count or (not has_no_total and count != total):
+        if len(listings) != listed_count or (not has_no_total and listed_count != total):
             raise _inconsistent_list_error()
         if not listings:
             raise ProviderRefusal(
@@ -135,7 +135,7 @@ class AutoDnsSession:
     """Implements `dnslb.providers.common.generic_provider.ServiceSession` on a single connection to
     AutoDNS.
 
-    ``purpose`` is sent as the client transaction id, which AutoDNS logs. ``urgency`` is the rate
+    ``purpose`` is sent as the client transaction id, which AutoDNS logs. ``priority`` is the rate
     limiter's priority for the session's reads.
     """
 
@@ -144,12 +144,12 @@ class AutoDnsSession:
         http: AutoDnsHttp,
         name_server_of: Callable[..., Awaitable[str]],
         purpose: str,
-        urgency: RequestPriority,
+        priority: RequestPriority,
     ) -> None:
         self.purpose = purpose
         self._http = http
         self._name_server_of = name_server_of
-        self._urgency = urgency
+        self._priority = priority
         self._connection = http.connection()
         self._permit: Permit | None = None
 
@@ -163,7 +163,7 @@ class AutoDnsSession:
         try:
             return await self._read(zone, cached_server, names)
         except ZoneMissing as error:
-            if self._urgency in (RequestPriority.CHANGE, RequestPriority.FINISH):
+            if self._priority in (RequestPriority.CHANGE, RequestPriority.FINISH):
                 raise
             now = await self._name_server_of(zone, age_s_max=0.0)
             if now == cached_server:
@@ -174,9 +174,9 @@ class AutoDnsSession:
         return await self._read(zone, now, names)
 
     async def _read(self, zone: str, name_server: str, names: Collection[str]) -> ZoneContents:
-        call = AutoDnsRequest("GET", _path(zone, name_server), f"reading {zone}", ctid=self.purpose)
-        response = await self._connection.request(call, self._urgency)
-        return to_contents(response, zone, name_server, names)
+        req = AutoDnsRequest("GET", _path(zone, name_server), f"reading {zone}", ctid=self.purpose)
+        response = await self._connection.request(req, self._priority)
+        return parse_zone_contents(response, zone, name_server, names)
 
     async def prepare_edits(
         self, zone: str, contents: ZoneContents, edits: Sequence[RRsetEdit]
@@ -194,7 +194,7 @@ class AutoDnsSession:
         try:
             response = await self.patch(path, f"updating {zone}", patch_body(zone, edits))
         except ProviderRefusal as error:
-            if metadata.domainsafe:
+            if metadata.has_domainsafe:
                 raise ProviderRefusal(f"{error}; {domainsafe_blocker(zone)}") from error
             raise
         fields = {"zone": zone, "stid": response.stid, "ctid": self.purpose}
@@ -205,9 +205,9 @@ class AutoDnsSession:
     ) -> AutoDnsResponse:
         """Send a PATCH request immediately, using the permit that `acquire_permit` acquired."""
         assert self._permit is not None
-        call = AutoDnsRequest("PATCH", path, action, body, self.purpose, is_bulk=is_bulk)
-        response = await self._connection.send(call, self._permit)
-        self._urgency = RequestPriority.FINISH
+        request = AutoDnsRequest("PATCH", path, action, body, self.purpose, is_bulk=is_bulk)
+        response = await self._connection.send(request, self._permit)
+        self._priority = RequestPriority.FINISH
         return response
 
     async def aclose(self) -> None:

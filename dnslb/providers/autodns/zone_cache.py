@@ -29,7 +29,7 @@ from dnslb.providers.common.service_zone import ZoneSnapshot
 # Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.providers.autodns.readings")
 
-_ONE_CALL = Cost(1)
+_CALL_COST = Cost(1)
 LIST_INTERVAL_S = 60.0
 FULL_READ_AGE_S_MAX = 3600.0
 """Each zone is read in full at least this often, even if the zone list shows no change."""
@@ -61,16 +61,16 @@ class ZoneCache:
         # The host names of each zone's name servers, as of its last read.
         self.name_servers: dict[str, tuple[str, ...]] = {}
         self._snapshots: dict[str, ZoneSnapshot] = {}
-        self._read_mono: dict[str, float] = {}
-        self._compared_mono = float("-inf")
+        self._last_read_mono: dict[str, float] = {}
+        self._last_compare_mono = float("-inf")
         # A write counter for each zone, to detect a write that overlaps a read.
         self._write_counts: dict[str, int] = {}
-        self._names: dict[str, frozenset[str]] = {}
+        self._names_by_zone: dict[str, frozenset[str]] = {}
         self._unconfirmed_writes: dict[str, PlanWrite] = {}
         # The zones that may have changed and must be read again, as an ordered set.
         self._stale_zones: dict[str, None] = {}
         self._wakeup = trio.Event()
-        self._listed_mono = float("-inf")
+        self._last_list_mono = float("-inf")
         self._is_watching = False
         self._routine_budget = RoutineBudget(HALF_RATE_LIMITS)
 
@@ -85,40 +85,40 @@ class ZoneCache:
         self, zone: str, names: frozenset[str], token: FencingToken
     ) -> ZoneSnapshot | None:
         """Return the cached snapshot if it covers ``names`` and has our ``token``, else None."""
-        view = self._snapshots.get(zone)
-        return None if view is None or not names <= view.names or view.token != token else view
+        entry = self._snapshots.get(zone)
+        return None if entry is None or not names <= entry.names or entry.token != token else entry
 
     def snapshot_for_scan(self, zone: str, names: frozenset[str]) -> ZoneSnapshot | None:
         """Return the zone's cached snapshot, or None if it lacks some of ``names`` or if AutoDNS
         has not been polled for changes recently.
         """
-        view = self._snapshots.get(zone)
-        if not self._is_watching or view is None or not names <= view.names:
+        snapshot = self._snapshots.get(zone)
+        if not self._is_watching or snapshot is None or not names <= snapshot.names:
             return None
-        return view if mono_s() - self._compared_mono <= ZONE_LIST_AGE_S_MAX else None
+        return snapshot if mono_s() - self._last_compare_mono <= ZONE_LIST_AGE_S_MAX else None
 
     # --------------------------------------------------------------------------------- reading
 
     def set_managed_names(self, zone: str, names: frozenset[str]) -> None:
         """Set the managed ``names`` of ``zone``, which all later reads will include."""
-        self._names[zone] = names
+        self._names_by_zone[zone] = names
 
     async def read_and_cache(
         self,
         zone: str,
         names: frozenset[str],
-        read: Callable[[str, frozenset[str]], Awaitable[ZoneSnapshot]],
+        read_snapshot: Callable[[str, frozenset[str]], Awaitable[ZoneSnapshot]],
     ) -> ZoneSnapshot:
-        """Read the zone with ``read`` and cache the result, unless a write overlapped the read."""
+        """Read the zone with ``read_snapshot`` and cache the result, unless a write overlapped the read."""
         write_count = self._write_counts.get(zone, 0)
-        view = await read(zone, names | self._names.get(zone, frozenset()))
-        self.name_servers[zone] = metadata_of(view.contents).name_servers
+        snapshot = await read_snapshot(zone, names | self._names_by_zone.get(zone, frozenset()))
+        self.name_servers[zone] = metadata_of(snapshot.contents).name_servers
         if write_count == self._write_counts.get(zone, 0):
-            self._snapshots[zone] = view
-            self._read_mono[zone] = mono_s()
+            self._snapshots[zone] = snapshot
+            self._last_read_mono[zone] = mono_s()
             self._unconfirmed_writes.pop(zone, None)
             self._stale_zones.pop(zone, None)
-        return view
+        return snapshot
 
     def invalidate(self, zone: str) -> None:
         """Invalidate the snapshot and any running read of a zone that is about to be written."""
@@ -143,18 +143,18 @@ class ZoneCache:
         self._is_watching = True
         try:
             while True:
-                if mono_s() - self._listed_mono >= LIST_INTERVAL_S and listener.zones():
-                    self._routine_budget.spend(_ONE_CALL, mono_s())
+                if mono_s() - self._last_list_mono >= LIST_INTERVAL_S and listener.zones():
+                    self._routine_budget.spend(_CALL_COST, mono_s())
                     await self._poll_zone_list()
                 ready_mono = (
-                    self._routine_budget.ready_mono(_ONE_CALL) if self._stale_zones else math.inf
+                    self._routine_budget.ready_mono(_CALL_COST) if self._stale_zones else math.inf
                 )
                 if self._unconfirmed_writes:
                     await self._recheck_zone(
                         next(iter(self._unconfirmed_writes)), RequestPriority.CHANGE, listener
                     )
                 elif ready_mono <= mono_s():
-                    self._routine_budget.spend(_ONE_CALL, mono_s())
+                    self._routine_budget.spend(_CALL_COST, mono_s())
                     await self._recheck_zone(
                         next(iter(self._stale_zones)), RequestPriority.ROUTINE, listener
                     )
@@ -167,7 +167,7 @@ class ZoneCache:
 
     async def _poll_zone_list(self) -> None:
         """Fetch the zone list, and queue the zones that may have changed since their last read."""
-        self._listed_mono = mono_s()
+        self._last_list_mono = mono_s()
         try:
             modification_times = await self._service.modification_times(LIST_INTERVAL_S / 2)
         except ProviderError as error:
@@ -175,27 +175,27 @@ class ZoneCache:
                 "could not check the AutoDNS zones for external changes; will retry: %s", error
             )
             return
-        self._compared_mono = self._listed_mono
-        for zone, view in self._snapshots.items():
-            is_due = self._listed_mono - self._read_mono[zone] > FULL_READ_AGE_S_MAX
-            cached_mtime = metadata_of(view.contents).updated
-            if is_due or not cached_mtime or modification_times.get(zone) != cached_mtime:
+        self._last_compare_mono = self._last_list_mono
+        for zone, snapshot in self._snapshots.items():
+            is_read_due = self._last_list_mono - self._last_read_mono[zone] > FULL_READ_AGE_S_MAX
+            cached_mtime = metadata_of(snapshot.contents).updated_at
+            if is_read_due or not cached_mtime or modification_times.get(zone) != cached_mtime:
                 self._stale_zones.setdefault(zone)
 
     async def _recheck_zone(
-        self, zone: str, urgency: RequestPriority, listener: ZoneChangeListener
+        self, zone: str, priority: RequestPriority, listener: ZoneChangeListener
     ) -> None:
         """Read ``zone`` again, and notify the controller if it is not in the expected state."""
-        write, previous = self._unconfirmed_writes.get(zone), self._snapshots.get(zone)
+        write, old_state = self._unconfirmed_writes.get(zone), self._snapshots.get(zone)
         write_count = self._write_counts.get(zone, 0)
         if zone in listener.zones():
             reason = "it has changed since it was last read"
             try:
-                async with self._wrap_session(self._service.session(urgency=urgency)) as session:
-                    view = await session.read(zone, frozenset())
+                async with self._wrap_session(self._service.session(urgency=priority)) as session:
+                    snapshot = await session.read(zone, frozenset())
                 if write is not None:
-                    write.confirm(view)
-                if previous is None or _comparable_state(view) == _comparable_state(previous):
+                    write.confirm(snapshot)
+                if old_state is None or _comparable_state(snapshot) == _comparable_state(old_state):
                     return
             except ProviderError as error:
                 reason = str(error)
@@ -210,15 +210,15 @@ class ZoneCache:
         self._stale_zones.pop(zone, None)
 
 
-def _comparable_state(view: ZoneSnapshot) -> tuple[object, ...]:
+def _comparable_state(snapshot: ZoneSnapshot) -> tuple[object, ...]:
     """Return the parts of a snapshot that matter when checking a zone for changes."""
     return (
-        view.rrsets,
-        view.cnames,
-        view.marker_texts,
-        view.contents.wildcards,
-        view.rtypes,
-        view.contents.no_cname,
+        snapshot.rrsets,
+        snapshot.cnames,
+        snapshot.marker_texts,
+        snapshot.contents.wildcards,
+        snapshot.rtypes,
+        snapshot.contents.no_cname,
     )
 
 

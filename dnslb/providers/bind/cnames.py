@@ -22,20 +22,20 @@ alone.
 
 
 async def find_cname_conflicts(
-    reader: PrimaryZoneReader, zone: str, names: Collection[str], observed: ObservedRecords
+    reader: PrimaryZoneReader, zone: str, names: Collection[str], rrsets: ObservedRecords
 ) -> dict[str, Blocker]:
     """Return the reason for each of ``names`` that cannot hold a CNAME. Raises `ProviderError`."""
     conflicts: dict[str, Blocker] = {}
     unchecked_names: list[str] = []
     for name in sorted(names):
-        if conflict := _known_conflict(name, zone, observed):
+        if conflict := _known_conflict(name, zone, rrsets):
             conflicts[name] = conflict
         else:
             unchecked_names.append(name)
     rtypes_by_name: dict[str, set[str]] = {}
     for start in range(0, len(unchecked_names), NAMES_PER_BATCH):
         batch = unchecked_names[start : start + NAMES_PER_BATCH]
-        prereqs = [check for name in batch for check in _cname_only_prerequisites(name, observed)]
+        prereqs = [check for name in batch for check in _cname_only_prerequisites(name, rrsets)]
         failures = await reader.failed_prerequisites(zone, prereqs)
         if failures is None:
             # The server refuses updates, as for a frozen zone. Queries find the common types.
@@ -49,11 +49,11 @@ async def find_cname_conflicts(
     return conflicts
 
 
-def _known_conflict(name: str, zone: str, observed: ObservedRecords) -> Blocker | None:
+def _known_conflict(name: str, zone: str, records: ObservedRecords) -> Blocker | None:
     """Return a conflict that needs no further request: the apex, a subzone or a DNAME."""
-    if reason := observed.other_zone_message(name):
+    if reason := records.other_zone_message(name):
         return Blocker(reason, is_conflict=True)
-    if (alias := observed.alias(name)) and alias.is_from_dname:
+    if (alias := records.alias_result(name)) and alias.is_from_dname:
         return Blocker(
             f"{name} is below a DNAME record in {zone}, so the zone does not serve it",
             "delete that record, or remove the name from dnslb",
@@ -62,8 +62,8 @@ def _known_conflict(name: str, zone: str, observed: ObservedRecords) -> Blocker 
     return cname_conflict(name, zone, ())
 
 
-def _cname_only_prerequisites(name: str, observed: ObservedRecords) -> Iterator[Prerequisite]:
+def _cname_only_prerequisites(name: str, records: ObservedRecords) -> Iterator[Prerequisite]:
     """Yield prerequisites that hold if ``name`` has no records other than a CNAME."""
     yield from (Prerequisite(name, rtype) for rtype in _COMMON_TYPES)
-    if not observed.alias(name):
+    if not records.alias_result(name):
         yield Prerequisite(name, "ANY")

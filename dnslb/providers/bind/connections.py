@@ -67,8 +67,8 @@ ASSUME_ALIVE_S = 2.5
 This is longer than the polling interval of `SoaPoller`.
 """
 
-Connect = Callable[[str, int], Awaitable[Stream]]
-Write = Callable[[int], bytes]
+Connector = Callable[[str, int], Awaitable[Stream]]
+MessageBuilder = Callable[[int], bytes]
 """A function that serializes a DNS message with the given message id."""
 T = TypeVar("T")
 
@@ -83,7 +83,7 @@ class DnsConnection:
     def __init__(self, stream: Stream, server: PrimaryServer) -> None:
         self.server = server
         self._stream = stream
-        self._messages = MessageStream(stream)
+        self._message_stream = MessageStream(stream)
         # Whether the connection is reusable: no exchange is unfinished and no data is unread.
         self.is_clean = True
         # Whether the connection was used before, in which case the server may have closed it since.
@@ -101,25 +101,25 @@ class DnsConnection:
         (response,) = await self.exchange_all([wire], timeout_s)
         return response
 
-    async def exchange_all(self, wires: Sequence[bytes], timeout_s: float) -> list[bytes]:
+    async def exchange_all(self, messages: Sequence[bytes], timeout_s: float) -> list[bytes]:
         """Pipeline several messages and return their responses, which may be in any order."""
         with _ExchangeTimeout(timeout_s):
-            await self._send(wires)
-            responses = [await self._messages.receive() for _ in wires]
-        self.is_clean, self.is_reused = not self._messages.has_buffered_data, True
+            await self._send(messages)
+            responses = [await self._message_stream.receive() for _ in messages]
+        self.is_clean, self.is_reused = not self._message_stream.has_buffered_data, True
         return responses
 
-    async def send(self, *wires: bytes, limit_s: float) -> None:
+    async def send(self, *messages: bytes, limit_s: float) -> None:
         with _ExchangeTimeout(limit_s):
-            await self._send(wires)
+            await self._send(messages)
 
     async def receive(self, limit_s: float) -> bytes:
         with _ExchangeTimeout(limit_s):
-            return await self._messages.receive()
+            return await self._message_stream.receive()
 
-    async def _send(self, wires: Sequence[bytes]) -> None:
+    async def _send(self, messages: Sequence[bytes]) -> None:
         self.is_clean = False
-        await self._messages.send(wires)
+        await self._message_stream.send(messages)
 
     async def aclose(self) -> None:
         """Close the connection immediately, discarding any unsent data."""
@@ -143,16 +143,16 @@ class _ExchangeTimeout:
 
     def __exit__(
         self,
-        kind: type[BaseException] | None,
+        error_type: type[BaseException] | None,
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        self._scope.__exit__(kind, error, traceback)
+        self._scope.__exit__(error_type, error, traceback)
         if self._scope.cancelled_caught:
             raise ConnectionLost(f"timed out after {self._timeout_s:g} s") from error
         if isinstance(error, trio.BrokenResourceError | trio.ClosedResourceError):
-            in_order = isinstance(error, ClosedByServer)
-            raise ConnectionLost(str(error) if in_order else "the connection was lost") from error
+            is_eof = isinstance(error, ClosedByServer)
+            raise ConnectionLost(str(error) if is_eof else "the connection was lost") from error
 
 
 class DnsServerClient:
@@ -168,7 +168,7 @@ class DnsServerClient:
         self,
         server: PrimaryServer,
         clock: Clock | None = None,
-        connect: Connect | None = None,
+        connect: Connector | None = None,
         read_key: Callable[[], TsigKey] | None = None,
     ) -> None:
         self.server = server
@@ -180,7 +180,7 @@ class DnsServerClient:
         self._connect = connect or _connect_tcp
         self._idle_connections: deque[DnsConnection] = deque()
         self.clock_skew_s: float | None = None
-        self.updates_done: Counter[bytes] = Counter()
+        self.update_counts: Counter[bytes] = Counter()
         """The number of our successful updates, each of which raised the serial, by wire-format
         zone name.
         """
@@ -240,30 +240,30 @@ class DnsServerClient:
         if self.read_key is None or server.key is None:
             return
         try:
-            found = await trio.to_thread.run_sync(self.read_key)
+            key = await trio.to_thread.run_sync(self.read_key)
         except ConfigError as error:
             raise ProviderRefusal(
                 f"{refusal} (rereading the key file also failed: {error})"
             ) from refusal
-        if found == server.key or self.server is not server:
+        if key == server.key or self.server is not server:
             return
-        if found.name != server.key.name:
+        if key.name != server.key.name:
             # A key with another name may select another view, with different records.
             raise ProviderRefusal(
                 "the server refused the current TSIG key, but the key file now contains a "
-                f"different key, {found.name!r}; run 'dnslbctl reload' to use it (original error: "
+                f"different key, {key.name!r}; run 'dnslbctl reload' to use it (original error: "
                 f"{refusal})"
             ) from refusal
-        self.switch_server(replace(server, key=found))
+        self.switch_server(replace(server, key=key))
         self.raise_if_switched(server)
 
-    async def query(self, write: Write) -> DnsResponse:
+    async def query(self, build_message: MessageBuilder) -> DnsResponse:
         """Send a query, or an update that changes nothing, and return the verified response."""
         await CURRENT_TURN.get().yield_to_failovers()
         async with self._query_limiter, self.checkout() as checkout:
-            return await checkout.query(write)
+            return await checkout.query(build_message)
 
-    async def query_all(self, builders: Sequence[Write]) -> list[DnsResponse]:
+    async def query_all(self, builders: Sequence[MessageBuilder]) -> list[DnsResponse]:
         """Pipeline up to `PIPELINE_MAX` queries, and return their verified responses in order."""
         await CURRENT_TURN.get().yield_to_failovers()
         async with self._query_limiter, self.checkout() as checkout:
@@ -322,7 +322,7 @@ class DnsServerClient:
         """The number of idle connections in the pool."""
         return len(self._idle_connections)
 
-    def sign(self, write: Write, message_id: int | None = None) -> DnsRequest:
+    def sign(self, write: MessageBuilder, message_id: int | None = None) -> DnsRequest:
         if message_id is None:
             # With TCP and signatures, message ids must be distinct but need not be secret.
             message_id = random.getrandbits(16)
@@ -340,7 +340,7 @@ class DnsServerClient:
                 raise refusal from e
             if isinstance(e, NotSigned) and wire[3] & 15 == dns.rcode.NOTAUTH:
                 raise unsigned_notauth_error(self.server) from e
-            raise BadMessage(_with_rcode(str(e), wire)) from e
+            raise BadMessage(_append_rcode_hint(str(e), wire)) from e
         if response.signed_at is not None:
             self.clock_skew_s = response.signed_at - self._clock.now().wall
         return response
@@ -369,7 +369,7 @@ class ConnectionCheckout:
     async def __aexit__(self, *_: object) -> None:
         await self.aclose()
 
-    async def query(self, write: Write) -> DnsResponse:
+    async def query(self, build_message: MessageBuilder) -> DnsResponse:
         """Send a request that changes nothing, and return the verified response.
 
         If the server had closed a pooled connection, the request is retried once on a new one.
@@ -378,13 +378,13 @@ class ConnectionCheckout:
         client = self._client
 
         async def exchange(connection: DnsConnection) -> DnsResponse:
-            request = client.sign(write)
+            request = client.sign(build_message)
             wire = await connection.exchange(request.wire, RESPONSE_S_MAX)
             return client.verify_response(wire, request)
 
         return await self._with_reconnect(exchange)
 
-    async def query_all(self, builders: Sequence[Write]) -> list[DnsResponse]:
+    async def query_all(self, builders: Sequence[MessageBuilder]) -> list[DnsResponse]:
         """Pipeline up to `PIPELINE_MAX` queries; otherwise like `query`."""
 
         async def exchange(connection: DnsConnection) -> list[DnsResponse]:
@@ -393,7 +393,7 @@ class ConnectionCheckout:
 
         return await self._with_reconnect(exchange)
 
-    async def query_unverified(self, builders: Sequence[Write]) -> list[bytes]:
+    async def query_unverified(self, builders: Sequence[MessageBuilder]) -> list[bytes]:
         """Pipeline queries like `query_all`, but return the raw responses without verifying them.
 
         Their signatures are not checked, so they may be used only as hints.
@@ -404,8 +404,8 @@ class ConnectionCheckout:
 
         return await self._with_reconnect(exchange)
 
-    async def query_all_with_hint(
-        self, builders: Sequence[Write], soa_query: Write
+    async def query_all_with_soa(
+        self, builders: Sequence[MessageBuilder], soa_query: MessageBuilder
     ) -> tuple[list[DnsResponse], bytes]:
         """Pipeline several queries plus one extra query, ``soa_query``, and return the responses.
 
@@ -421,7 +421,7 @@ class ConnectionCheckout:
         return await self._with_reconnect(exchange)
 
     async def _exchange_all(
-        self, connection: DnsConnection, builders: Sequence[Write]
+        self, connection: DnsConnection, builders: Sequence[MessageBuilder]
     ) -> list[tuple[DnsRequest, bytes]]:
         """Pipeline requests, and return each with its response, in the order of the requests."""
         first_id = random.getrandbits(16)
@@ -482,7 +482,7 @@ class ConnectionCheckout:
             if not client.updates_in_flight[request.zone]:
                 del client.updates_in_flight[request.zone]
         if response.rcode == dns.rcode.NOERROR:
-            client.updates_done[request.zone] += 1
+            client.update_counts[request.zone] += 1
         return response
 
     async def aclose(self) -> None:
@@ -505,7 +505,7 @@ async def _connect_tcp(host: str, port: int) -> Stream:
     return await trio.open_tcp_stream(host, port)
 
 
-def _with_rcode(reason: str, wire: bytes) -> str:
+def _append_rcode_hint(reason: str, wire: bytes) -> str:
     """Append the rcode of an unverified response to the message ``reason``, as a hint."""
     if not wire[3:]:
         return reason

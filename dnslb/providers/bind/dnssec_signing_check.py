@@ -18,7 +18,7 @@ from dnslb.errors import ProviderError
 from dnslb.model.dns.readiness import Blocker, Caveat
 from dnslb.model.names import marker_name
 from dnslb.net.clock import Clock
-from dnslb.net.dns.wire import RRSIG, TXT, query
+from dnslb.net.dns.wire import RRSIG, TXT, encode_query
 from dnslb.ports import ZoneChangeListener
 from dnslb.providers.bind.connections import PIPELINE_MAX, DnsServerClient
 from dnslb.providers.bind.reader import PrimaryZoneReader
@@ -35,8 +35,8 @@ async def signing_caveat(client: DnsServerClient, zone: str, *, uses_marker: boo
 
     Raises `ProviderError`.
     """
-    response = await client.query(partial(query, zone, "SOA", edns=True, dnssec=True))
-    if response.find(zone, RRSIG) is None:
+    response = await client.query(partial(encode_query, zone, "SOA", edns=True, dnssec_ok=True))
+    if response.find_rrset(zone, RRSIG) is None:
         return None
     signing_note = (
         "also tests signing, when it writes the ownership marker"
@@ -73,7 +73,7 @@ class ZoneSigningMonitor:
         """Start checking for an ownership marker that the server has just accepted."""
         self._pending_markers[zone] = _AcceptedMarker(rdata, self._clock.now().mono + SIGNING_S_MAX)
 
-    def forget(self) -> None:
+    def reset(self) -> None:
         """Drop all pending checks and results, because dnslb has switched to another server."""
         self._pending_markers.clear()
         self._unserved_zones.clear()
@@ -104,7 +104,7 @@ class ZoneSigningMonitor:
             try:
                 for start in range(0, len(zones), PIPELINE_MAX):
                     if not self._client.has_waiting_updates:
-                        await self._check(zones[start : start + PIPELINE_MAX])
+                        await self._check_markers_served(zones[start : start + PIPELINE_MAX])
             except ProviderError as error:
                 # Only log the error: the SOA poller already alerts on an unresponsive server.
                 log.debug(
@@ -112,24 +112,24 @@ class ZoneSigningMonitor:
                 )
             listener.report_changed(previously_unserved ^ self._unserved_zones)
 
-    async def _check(self, zones: list[str]) -> None:
-        expected = [self._pending_markers.get(zone) for zone in zones]
-        queries = [partial(query, marker_name(zone), "TXT") for zone in zones]
+    async def _check_markers_served(self, zones: list[str]) -> None:
+        expected_markers = [self._pending_markers.get(zone) for zone in zones]
+        queries = [partial(encode_query, marker_name(zone), "TXT") for zone in zones]
         responses = await self._client.query_all(queries)
-        for zone, accepted_marker, response in zip(zones, expected, responses, strict=True):
+        for zone, accepted_marker, response in zip(zones, expected_markers, responses, strict=True):
             if accepted_marker is None:
                 continue
-            served_rrset = response.find(marker_name(zone), TXT)
-            pending = served_rrset is None or accepted_marker.rdata not in served_rrset.rdatas
-            if pending and self._clock.now().mono < accepted_marker.deadline_mono:
+            served_rrset = response.find_rrset(marker_name(zone), TXT)
+            is_late = served_rrset is None or accepted_marker.rdata not in served_rrset.rdatas
+            if is_late and self._clock.now().mono < accepted_marker.deadline_mono:
                 continue
             # A marker that is not served indicates a signing problem only if it is still stored in
             # the zone. Otherwise another writer has replaced it.
             prerequisite = Prerequisite(marker_name(zone), "TXT", (accepted_marker.rdata,))
-            pending = pending and bool(await self._reader.prerequisites_hold(zone, [prerequisite]))
+            is_late = is_late and bool(await self._reader.prerequisites_hold(zone, [prerequisite]))
             if self._pending_markers.get(zone) is not accepted_marker:
                 continue
-            if pending:
+            if is_late:
                 self._unserved_zones.add(zone)
             else:
                 del self._pending_markers[zone]

@@ -20,7 +20,7 @@ from dnslb.errors import (
 )
 from dnslb.model.election.lease import FencingToken, Takeover
 from dnslb.model.names import marker_name
-from dnslb.net.dns.wire import DnsResponse, query
+from dnslb.net.dns.wire import DnsResponse, encode_query
 from dnslb.providers.bind.connections import PIPELINE_MAX, ConnectionCheckout, DnsServerClient
 from dnslb.providers.bind.primary_server import UNMET, update_error
 from dnslb.providers.bind.reader import (
@@ -71,7 +71,7 @@ class Rfc2136Fence:
 
     async def read(self, zone: str) -> FencingToken | None:
         async with self._client.guard_server_switch():
-            return self._token(zone, await self._read_marker_records(zone))
+            return self._cache_token(zone, await self._read_marker_records(zone))
 
     async def take(
         self, zone: str, token: FencingToken, takeover: Takeover = Takeover()
@@ -89,7 +89,7 @@ class Rfc2136Fence:
         if listed_names is not None:
             return listed_names
         marker_rrset = await self._read_marker_records(zone)
-        current_token = self._token(zone, marker_rrset)
+        current_token = self._cache_token(zone, marker_rrset)
         listed_names = marker.listed_names(zone, map(_txt_text, marker_rrset.rdatas))
         marker.check_can_acquire(zone, current_token, token, takeover, listed_names)
         if current_token == token:
@@ -120,25 +120,25 @@ class Rfc2136Fence:
         unusual case; the slow path then determines the outcome and the error.
         """
         client, name = self._client, marker_name(zone)
-        observed = ObservedRecords(dict.fromkeys(names, ADDRESS_TYPES))
+        records = ObservedRecords(dict.fromkeys(names, ADDRESS_TYPES))
         keys = [(name, "TXT"), *((n, rtype) for n in names for rtype in ADDRESS_TYPES)]
         await CURRENT_TURN.get().yield_to_failovers()
         async with client.update_limiter, client.checkout() as checkout:
-            poll, responses, soa_result = await self._query(checkout, zone, keys, names)
+            poll, responses, soa_result = await self._query_rrsets(checkout, zone, keys, names)
             try:
                 for key, response in zip(keys, responses, strict=True):
-                    observed.found[key] = interpret_response(client.server, zone, *key, response)
-                txt_result = observed.found[name, "TXT"]
-                current_token = _token(zone, txt_result.records)
+                    records.found[key] = interpret_response(client.server, zone, *key, response)
+                txt_result = records.found[name, "TXT"]
+                current_token = _parse_token(zone, txt_result.records)
                 marker.check_can_acquire(zone, current_token, token, takeover)
             except ProviderError:
                 return None
-            if txt_result.elsewhere or txt_result.alias.rdatas or current_token == token:
+            if txt_result.zone_error or txt_result.alias.rdatas or current_token == token:
                 return None
             if CURRENT_TURN.get().must_yield:
                 return None  # Do not hold one of the update slots while a failover goes first.
             update = DynamicUpdate(zone)
-            update.require(_prerequisite(zone, txt_result.records), *observed.prerequisites(names))
+            update.require(_prerequisite(zone, txt_result.records), *records.prerequisites(names))
             if current_token is None:
                 # Require that there is no CNAME: BIND would silently drop a marker next to one.
                 update.require(Prerequisite(name, "CNAME"))
@@ -154,10 +154,10 @@ class Rfc2136Fence:
         self._last_markers[zone] = (token, rdata)
         self._on_written(zone, rdata)
         if self._poller is not None and poll is not None:
-            self._poller.cache_records(poll, soa_result, observed)
+            self._poller.cache_records(poll, soa_result, records)
         return marker.listed_names(zone, map(_txt_text, txt_result.records.rdatas))
 
-    async def _query(
+    async def _query_rrsets(
         self,
         checkout: ConnectionCheckout,
         zone: str,
@@ -169,11 +169,11 @@ class Rfc2136Fence:
         If ``names`` is not empty, also query the zone's SOA, which gives `SoaPoller` the serial to
         compare later polls with.
         """
-        builders = [partial(query, *key) for key in keys]
+        builders = [partial(encode_query, *key) for key in keys]
         if self._poller is None or not names:
             return None, await checkout.query_all(builders), b""
         poll = self._poller.baseline_poll(zone, names)
-        return poll, *await checkout.query_all_with_hint(builders, poll.to_wire)
+        return poll, *await checkout.query_all_with_soa(builders, poll.to_wire)
 
     async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:
         """Delete the zone's ownership marker, even if it cannot be parsed."""
@@ -185,7 +185,7 @@ class Rfc2136Fence:
         if not marker_rrset.rdatas:
             return
         if expected_token is not None:
-            marker.check_can_reset(zone, self._token(zone, marker_rrset), expected_token)
+            marker.check_can_reset(zone, self._cache_token(zone, marker_rrset), expected_token)
         update = DynamicUpdate(zone)
         update.require(_prerequisite(zone, marker_rrset))
         update.delete_rrset(marker_name(zone), "TXT")
@@ -213,27 +213,27 @@ class Rfc2136Fence:
         The prerequisite must match the whole record, so it includes the list of names that was last
         seen in the marker.
         """
-        seen = self._last_markers.get(zone)
-        rdata = seen[1] if seen is not None and seen[0] == token else marker_rdata(token)
+        entry = self._last_markers.get(zone)
+        rdata = entry[1] if entry is not None and entry[0] == token else marker_rdata(token)
         return Prerequisite(marker_name(zone), "TXT", (rdata,))
 
-    def _token(self, zone: str, marker_rrset: WireRRset) -> FencingToken | None:
-        token = _token(zone, marker_rrset)
+    def _cache_token(self, zone: str, marker_rrset: WireRRset) -> FencingToken | None:
+        token = _parse_token(zone, marker_rrset)
         if token is not None:
             self._last_markers[zone] = (token, marker_rrset.rdatas[0])
         return token
 
     async def _read_marker_records(self, zone: str) -> WireRRset:
         name = marker_name(zone)
-        observed = await self._reader.read_records(zone, {name: ("TXT",)})
-        if reason := observed.other_zone_message(name):
+        records = await self._reader.read_records(zone, {name: ("TXT",)})
+        if reason := records.other_zone_message(name):
             raise ProviderRefusal(f"cannot store an ownership marker in {zone}: {reason}")
-        if alias := observed.alias(name):
+        if alias := records.alias_result(name):
             raise ProviderRefusal(
                 f"cannot store an ownership marker in {zone}, because {name} is an alias of "
                 f"{alias.target}; remove the CNAME record"
             )
-        return observed.records(name, "TXT")
+        return records.records(name, "TXT")
 
     async def _try_update(self, zone: str, update: DynamicUpdate) -> bool:
         """Send ``update``; return True if it was applied and False if a prerequisite failed."""
@@ -267,7 +267,7 @@ def _prerequisite(zone: str, marker_rrset: WireRRset) -> Prerequisite:
     return Prerequisite(marker_name(zone), "TXT", marker_rrset.rdatas)
 
 
-def _token(zone: str, marker_rrset: WireRRset) -> FencingToken | None:
+def _parse_token(zone: str, marker_rrset: WireRRset) -> FencingToken | None:
     if not marker_rrset.rdatas:
         return None
     if len(marker_rrset.rdatas) > 1:

@@ -45,12 +45,12 @@ _NONEXISTENT_RECORDS = {
 _NONEXISTENT_MARKER = text_rdata("dnslb asks whether it may write here")
 
 
-async def denied_rrsets(
+async def find_denied_rrsets(
     client: DnsServerClient,
     zone: str,
     keys: Sequence[RRsetKey],
     *,
-    marked: bool,
+    is_fenced: bool,
     must_stop: Callable[[], bool] = lambda: False,
 ) -> dict[RRsetKey, Blocker] | None:
     """Return a blocker for each of ``keys`` that the server would refuse to change.
@@ -63,7 +63,7 @@ async def denied_rrsets(
     denied_batches = [batch for batch in batches if await _is_denied(client, zone, batch)]
     if not denied_batches:
         return {}
-    if (refusal := await _refusal(client, zone, DynamicUpdate(zone), marked=marked)) is not None:
+    if (refusal := await _probe(client, zone, DynamicUpdate(zone), marked=is_fenced)) is not None:
         return dict.fromkeys(keys, blocker_of(refusal))
     denied_rtypes: dict[str, list[str]] = {}
     probe_count = 0
@@ -89,8 +89,8 @@ def _denial_blocker(
     client: DnsServerClient, zone: str, name: str, rtypes: Sequence[str]
 ) -> Blocker:
     server = client.server
-    records = f"the {' and '.join(rtypes)} records of {name}"
-    cause = f"the server {server} does not allow {server.key_description} to update {records}"
+    records_text = f"the {' and '.join(rtypes)} records of {name}"
+    cause = f"the server {server} does not allow {server.key_description} to update {records_text}"
     if server.key is None:
         return Blocker(
             cause, "set bind-key-file to a TSIG key that is allowed to change these records"
@@ -107,10 +107,10 @@ async def _is_denied(client: DnsServerClient, zone: str, keys: Sequence[RRsetKey
     update = DynamicUpdate(zone)
     for name, rtype in keys:
         update.delete_record(name, rtype, _NONEXISTENT_RECORDS[rtype])
-    return await _refusal(client, zone, update) is not None
+    return await _probe(client, zone, update) is not None
 
 
-async def _refusal(
+async def _probe(
     client: DnsServerClient, zone: str, update: DynamicUpdate, *, marked: bool = False
 ) -> ProviderRefusal | None:
     try:
@@ -128,29 +128,29 @@ async def _refusal(
 
 
 async def check_permission(
-    client: DnsServerClient, zone: str, names: Sequence[str], *, marked: bool
+    client: DnsServerClient, zone: str, names: Sequence[str], *, is_fenced: bool
 ) -> None:
     """Check that the server would accept our updates to ``zone``, without changing anything.
 
     Raises `ProviderError` for the first name at which no A, AAAA or CNAME may be written. A name
-    that allows only some of those types passes here; `denied_rrsets` checks each type. With
-    ``marked``, permission to write the ownership marker is checked too.
+    that allows only some of those types passes here; `find_denied_rrsets` checks each type. With
+    ``is_fenced``, permission to write the ownership marker is checked too.
     """
-    if marked and (error := await _probe_marker(client, zone, [marker_name(zone)])) is not None:
+    if is_fenced and (error := await _probe_marker(client, zone, [marker_name(zone)])) is not None:
         try:
-            await check_permission(client, zone, names, marked=False)
+            await check_permission(client, zone, names, is_fenced=False)
         except ProviderRefusal:  # Address updates are refused too, not only the marker.
             raise await _probe_marker(client, zone, []) or error from None
-        raise await _missing_grant(client, zone, marker_name(zone), error) or error
+        raise await _missing_grant_error(client, zone, marker_name(zone), error) or error
     for start in range(0, len(names), NAMES_MAX):
         await _check_names(client, zone, names[start : start + NAMES_MAX])
 
 
-async def _missing_grant(
+async def _missing_grant_error(
     client: DnsServerClient, zone: str, name: str, error: ProviderError
 ) -> ProviderError | None:
     """Return a more exact error than ``error`` if the zone accepts updates, but not of ``name``."""
-    if not isinstance(error, KeyRefused) or await _refusal(client, zone, DynamicUpdate(zone)):
+    if not isinstance(error, KeyRefused) or await _probe(client, zone, DynamicUpdate(zone)):
         return None
     return update_error(
         client.server, zone, dns.rcode.REFUSED, uses_marker=False, rehearsed=True, names=[name]
@@ -176,7 +176,7 @@ async def _check_names(client: DnsServerClient, zone: str, names: Sequence[str])
             raise error
         refusal = error
     if len(names) == 1:
-        missing_grant = await _missing_grant(client, zone, names[0], refusal)
+        missing_grant = await _missing_grant_error(client, zone, names[0], refusal)
         raise missing_grant or type(refusal)(f"cannot update {names[0]}: {refusal}") from refusal
     midpoint = len(names) // 2
     await _check_names(client, zone, names[:midpoint])

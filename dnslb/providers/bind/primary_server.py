@@ -29,16 +29,16 @@ from dnslb.net.dns.wire import FUDGE_S, Signer, TsigRejected, make_signer
 from dnslb.net.listeners import join_address
 from dnslb.net.system.file_io_timeouts import decode_text, format_path_with_mtime, read_file
 
-ALGORITHMS = ("hmac-sha256", "hmac-sha384", "hmac-sha512")
+TSIG_ALGORITHMS = ("hmac-sha256", "hmac-sha384", "hmac-sha512")
 FILE_BYTES_MAX = 65_536
 NAMES_LISTED_MAX = 5
-_EXPECTED = "expected 'key NAME { ... };'"
+_SYNTAX_HINT = "expected 'key NAME { ... };'"
 _KEY_ADVICE = "generate a key with 'tsig-keygen -a hmac-sha256 dnslb-key'"
 _OWN_FILE_ADVICE = (
     "move dnslb's key into its own file, and include that in the server's configuration"
 )
-_COMMENT = re.compile(r'("[^"\n]*")|/\*.*?\*/|//[^\n]*|\#[^\n]*', re.DOTALL)
-_TOKEN = re.compile(r'\s*(?:"([^"\n]*)"|([{};])|([^\s{};"]+))')
+_COMMENT_PATTERN = re.compile(r'("[^"\n]*")|/\*.*?\*/|//[^\n]*|\#[^\n]*', re.DOTALL)
+_TOKEN_PATTERN = re.compile(r'\s*(?:"([^"\n]*)"|([{};])|([^\s{};"]+))')
 _KNOT_KEYS = re.compile(r"^key:[^\n]*\n((?:[ \t#-][^\n]*\n|\n)*)", re.MULTILINE)
 _KNOT_FIELD = re.compile(r"""^[\s-]*(id|algorithm|secret):\s*["']?([^\s"'#]+)""", re.MULTILINE)
 _NAME = re.compile(r"[a-z0-9_]([a-z0-9_.-]{0,251}[a-z0-9_])?")
@@ -59,10 +59,10 @@ class TsigKey:
         labels = self.name.split(".")
         if not _NAME.fullmatch(self.name) or any(not 0 < len(label) <= 63 for label in labels):
             raise ConfigError(f"the key name {self.name!r} is not a valid DNS name; {_KEY_ADVICE}")
-        if self.algorithm not in ALGORITHMS:
+        if self.algorithm not in TSIG_ALGORITHMS:
             raise ConfigError(
                 f"the key {self.name} has the unsupported algorithm {self.algorithm!r} "
-                f"(supported: {', '.join(ALGORITHMS)}); {_KEY_ADVICE}"
+                f"(supported: {', '.join(TSIG_ALGORITHMS)}); {_KEY_ADVICE}"
             )
         if not self.secret:
             raise ConfigError(f"the secret of the key {self.name} is empty; {_KEY_ADVICE}")
@@ -83,8 +83,8 @@ def load_key(path: Path) -> TsigKey:
     """
     try:
         data = read_file(path, FILE_BYTES_MAX)
-    except OSError as e:
-        raise ConfigError(f"cannot read {path} ({str(e.strerror or e).lower()})") from e
+    except OSError as err:
+        raise ConfigError(f"cannot read {path} ({str(err.strerror or err).lower()})") from err
     if len(data) > FILE_BYTES_MAX:
         raise ConfigError(f"{path} is larger than {FILE_BYTES_MAX} bytes; {_KEY_ADVICE}")
     try:
@@ -95,10 +95,10 @@ def load_key(path: Path) -> TsigKey:
     parser = _parse_knot_key if _KNOT_KEYS.search(text) else parse_key
     try:
         return replace(parser(text), origin=format_path_with_mtime(path))
-    except _NoKeyStatement as e:
-        raise ConfigError(f"{path} is not a TSIG key file ({_EXPECTED}); {_KEY_ADVICE}") from e
-    except ConfigError as e:
-        raise ConfigError(f"{path} is invalid: {e}") from e
+    except _NoKeyStatement as err:
+        raise ConfigError(f"{path} is not a TSIG key file ({_SYNTAX_HINT}); {_KEY_ADVICE}") from err
+    except ConfigError as err:
+        raise ConfigError(f"{path} is invalid: {err}") from err
 
 
 def parse_key(text: str) -> TsigKey:
@@ -107,14 +107,14 @@ def parse_key(text: str) -> TsigKey:
     Other statements, such as those that ``ddns-confgen`` writes, are ignored. Raises `ConfigError`,
     whose message never quotes a possible secret.
     """
-    tokens = _tokenize(_COMMENT.sub(lambda found: found[1] or " ", text))
+    tokens = _tokenize(_COMMENT_PATTERN.sub(lambda found: found[1] or " ", text))
     keys = [statement for statement in _split_statements(tokens) if statement[0] == "key"]
     if len(keys) > 1:
         raise ConfigError(f"expected exactly one key, found {len(keys)}; {_OWN_FILE_ADVICE}")
     if keys:
         tokens = keys[0]
     if tokens[:1] != ["key"] or tokens[2:3] != ["{"]:
-        raise _NoKeyStatement(f"{_EXPECTED}; {_KEY_ADVICE}")
+        raise _NoKeyStatement(f"{_SYNTAX_HINT}; {_KEY_ADVICE}")
     if tokens[-2:] != ["}", ";"]:
         raise ConfigError(f"the key statement does not end in '}};'; {_KEY_ADVICE}")
     fields: dict[str, str] = {}
@@ -137,9 +137,9 @@ def _parse_knot_key(text: str) -> TsigKey:
 
     Raises `ConfigError` unless there is exactly one complete key.
     """
-    fields = [one for keys in _KNOT_KEYS.findall(text + "\n") for one in _KNOT_FIELD.findall(keys)]
-    field_values = dict(fields)
-    if len(fields) != 3 or len(field_values) != 3:
+    pairs = [f for body in _KNOT_KEYS.findall(text + "\n") for f in _KNOT_FIELD.findall(body)]
+    field_values = dict(pairs)
+    if len(pairs) != 3 or len(field_values) != 3:
         raise ConfigError(
             f"expected exactly one key, with an id, an algorithm and a secret: {_OWN_FILE_ADVICE}"
         )
@@ -159,7 +159,7 @@ def _tokenize(text: str) -> list[str]:
     tokens = []
     offset, text = 0, text.rstrip()
     while offset < len(text):
-        match = _TOKEN.match(text, offset)
+        match = _TOKEN_PATTERN.match(text, offset)
         if match is None:
             raise ConfigError(f"the key has an unclosed quotation mark; {_KEY_ADVICE}")
         tokens.append(next(group for group in match.groups() if group is not None))
@@ -240,7 +240,7 @@ def update_error(
     - ``rtypes``: the record types that the update changed.
     """
     if rcode == dns.rcode.REFUSED:
-        grants = _suggested_grants(server, zone, names, granted_types(rtypes), marked=uses_marker)
+        grants = _suggested_grants(server, zone, names, granted_types(rtypes), fencing=uses_marker)
         return KeyRefused(_refused_message(server, zone, grants, names if rehearsed else ()))
     if rcode == dns.rcode.NOTAUTH:
         return _not_authoritative_error(server, zone)
@@ -379,16 +379,16 @@ def granted_types(rtypes: Collection[str]) -> str:
 
 
 def _suggested_grants(
-    server: PrimaryServer, zone: str, names: Collection[str], types: str, *, marked: bool
+    server: PrimaryServer, zone: str, names: Collection[str], types: str, *, fencing: bool
 ) -> str:
     """Return the update-policy grants to suggest: per name if there are few, else zone-wide."""
     marker = f"name {marker_name(zone)}. TXT"
     if not 0 < len(names) <= NAMES_LISTED_MAX:
-        grants = [f"zonesub {types}", *([marker] if marked else [])]
+        grants = [f"zonesub {types}", *([marker] if fencing else [])]
     else:
         grants = [marker if n == marker_name(zone) else f"name {n}. {types}" for n in sorted(names)]
-    key = server.key.name if server.key else ""
-    return " ".join(f'grant "{key}." {grant};' for grant in grants)
+    key_name = server.key.name if server.key else ""
+    return " ".join(f'grant "{key_name}." {grant};' for grant in grants)
 
 
 def _refused_message(server: PrimaryServer, zone: str, grants: str, names: Collection[str]) -> str:

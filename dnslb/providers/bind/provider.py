@@ -32,20 +32,20 @@ from dnslb.model.dns.records import (
 )
 from dnslb.model.election.lease import FencingToken
 from dnslb.net.clock import Clock
-from dnslb.net.dns.wire import DnsRequest, Signer, query
+from dnslb.net.dns.wire import DnsRequest, Signer, encode_query
 from dnslb.ports import ZoneChangeListener
 from dnslb.providers import features
 from dnslb.providers.bind.cnames import find_cname_conflicts
 from dnslb.providers.bind.connections import (
     PARALLEL_UPDATES_MAX,
     UPDATE_S_MAX,
-    Connect,
     ConnectionCheckout,
+    Connector,
     DnsServerClient,
 )
 from dnslb.providers.bind.dnssec_signing_check import ZoneSigningMonitor, signing_caveat
 from dnslb.providers.bind.fence import Rfc2136Fence
-from dnslb.providers.bind.permissions import check_permission, denied_rrsets
+from dnslb.providers.bind.permissions import check_permission, find_denied_rrsets
 from dnslb.providers.bind.primary_server import (
     UNMET,
     PrimaryServer,
@@ -106,7 +106,7 @@ class Rfc2136Provider(
 
     - ``server``: the host and port of the primary.
     - ``key``: the TSIG key, or None if the server authorizes updates by address.
-    - ``ownership``: whether to maintain an ownership marker in each zone and check it with every
+    - ``uses_marker``: whether to maintain an ownership marker in each zone and check it with every
       write.
     - ``read_key``: see `DnsServerClient`.
 
@@ -118,13 +118,13 @@ class Rfc2136Provider(
         server: tuple[str, int],
         key: TsigKey | None,
         owner_id: str,
-        ownership: bool = True,
+        uses_marker: bool = True,
         *,
         clock: Clock | None = None,
-        connect: Connect | None = None,
+        connect: Connector | None = None,
         read_key: Callable[[], TsigKey] | None = None,
     ) -> None:
-        if ownership:
+        if uses_marker:
             marker.format_marker(FencingToken(owner_id, 10**17, 10**17, "0" * 32))
         self._clock = clock or Clock()
         self._client = DnsServerClient(PrimaryServer(*server, key), self._clock, connect, read_key)
@@ -135,14 +135,14 @@ class Rfc2136Provider(
         fence = Rfc2136Fence(
             self._client, self._reader, self._soa_poller, self._signing_monitor.expect_marker
         )
-        self.fence: Rfc2136Fence | None = fence if ownership else None
+        self.fence: Rfc2136Fence | None = fence if uses_marker else None
         self.capabilities = Capabilities(
-            fenced=ownership,
-            marked=ownership,
+            fenced=uses_marker,
+            marked=uses_marker,
             shared=True,
             batch_max=BATCH_SIZE_MAX,
             zones_at_once=PARALLEL_UPDATES_MAX,
-            write_s_max=0.0 if ownership else UPDATE_S_MAX,
+            write_s_max=0.0 if uses_marker else UPDATE_S_MAX,
             verifiable=True,
             pause_s=0.05,
             refused_s_max=REFUSAL_RETRY_S_MAX,
@@ -150,7 +150,7 @@ class Rfc2136Provider(
         )
         # By zone: the names that belonged to another zone at their last read, with the reason.
         self._names_in_other_zones: dict[str, dict[str, str]] = {}
-        self._no_transfer: dict[str, float] = {}
+        self._axfr_retry_mono: dict[str, float] = {}
         self._denials: dict[str, dict[RRsetKey, Blocker]] = {}
         # The zones whose last search for denied RRsets was cut short for a failover.
         self._interrupted_searches: set[str] = set()
@@ -168,9 +168,9 @@ class Rfc2136Provider(
     def _clear_caches(self) -> None:
         """Discard everything that was cached about the previous server."""
         self._names_in_other_zones.clear()
-        self._no_transfer.clear()
+        self._axfr_retry_mono.clear()
         self._denials.clear()
-        self._signing_monitor.forget()
+        self._signing_monitor.reset()
         self._soa_poller.reset()
 
     async def find_zone(self, name: str) -> str | None:
@@ -196,43 +196,43 @@ class Rfc2136Provider(
         """
         alias_names = cname_names(configured)
         async with self._client.guard_server_switch():
-            observed = self._soa_poller.pop_cached_records(zone, names) or await self._read_records(
+            results = self._soa_poller.pop_cached_records(zone, names) or await self._read_records(
                 zone, names, alias_names
             )
-            rrsets, cnames, elsewhere = {}, {}, {}
+            rrsets, cnames, zone_errors = {}, {}, {}
             async for name in with_checkpoints(names):
-                if reason := observed.other_zone_message(name):
-                    elsewhere[name] = reason
-                elif alias := observed.alias(name):
+                if reason := results.other_zone_message(name):
+                    zone_errors[name] = reason
+                elif alias := results.alias_result(name):
                     cnames[name] = alias.target
                     if not alias.is_from_dname:
                         key = RRsetKey(name, CNAME)
                         rrsets[key] = RRset(key, alias.alias.ttl, (stored_target(alias.target),))
                 for key in (RRsetKey(name, rtype) for rtype in ADDRESS_TYPES):
-                    records = observed.records(*key)
+                    records = results.records(*key)
                     if records.rdatas:
                         values = (str(ipaddress.ip_address(rdata)) for rdata in records.rdatas)
                         rrsets[key] = RRset(key, records.ttl, tuple(sorted(values)))
-            conflicts = await find_cname_conflicts(self._reader, zone, alias_names, observed)
-            blocked_names = (cnames.keys() - alias_names) | elsewhere.keys() | conflicts.keys()
-            written = {key for key in rrsets.keys() | configured if key.name not in blocked_names}
-            blockers = await self._find_denied(zone, written)
-            absent_names = names.difference(cnames, elsewhere, (key.name for key in rrsets))
+            conflicts = await find_cname_conflicts(self._reader, zone, alias_names, results)
+            blocked_names = (cnames.keys() - alias_names) | zone_errors.keys() | conflicts.keys()
+            own_keys = {key for key in rrsets.keys() | configured if key.name not in blocked_names}
+            blockers = await self._find_denied(zone, own_keys)
+            absent_names = names.difference(cnames, zone_errors, (key.name for key in rrsets))
             wildcards = await WildcardFinder(self._client, self._reader, zone).find(absent_names)
         if (signing_blocker := self._signing_monitor.blocker(zone)) is not None:
             blockers = block_names(names, signing_blocker) | blockers
         cached_reasons = self._names_in_other_zones.setdefault(zone, {})
         for name in names & cached_reasons.keys():
             del cached_reasons[name]
-        cached_reasons.update(elsewhere)
-        for name, reason in elsewhere.items():
+        cached_reasons.update(zone_errors)
+        for name, reason in zone_errors.items():
             blockers |= block_names([name], Blocker(reason))
         return ZoneReading(
             zone,
             names,
             rrsets,
             cnames,
-            hidden=frozenset(elsewhere),
+            hidden=frozenset(zone_errors),
             blockers=with_cname_blockers(blockers, alias_names, conflicts.get),
             wildcards=wildcards,
         )
@@ -250,8 +250,8 @@ class Rfc2136Provider(
             return turn.is_failover and zone not in self._interrupted_searches
 
         try:
-            denials = await denied_rrsets(
-                self._client, zone, sorted(keys), marked=uses_fencing, must_stop=must_stop
+            denials = await find_denied_rrsets(
+                self._client, zone, sorted(keys), is_fenced=uses_fencing, must_stop=must_stop
             )
             if denials is None:
                 self._interrupted_searches.add(zone)
@@ -272,42 +272,42 @@ class Rfc2136Provider(
     ) -> ObservedRecords:
         # Do not poll the CNAME names: an SOA query for one returns the CNAME, without the serial.
         await self._soa_poller.record_baseline(zone, names - alias_names)
-        rtypes = dict.fromkeys(sorted(names), ADDRESS_TYPES)
-        observed = await self._read_by_transfer(zone, rtypes)
-        if observed is None:
-            return await self._reader.read_records(zone, rtypes)
-        await self._reader.confirm(zone, observed)
-        return observed
+        rtypes_by_name = dict.fromkeys(sorted(names), ADDRESS_TYPES)
+        observed_records = await self._read_by_transfer(zone, rtypes_by_name)
+        if observed_records is None:
+            return await self._reader.read_records(zone, rtypes_by_name)
+        await self._reader.confirm_records(zone, observed_records)
+        return observed_records
 
     async def _read_by_transfer(self, zone: str, rtypes: RtypesByName) -> ObservedRecords | None:
         """Read the names by zone transfer; return None if they should be queried individually."""
-        now_mono, count = self._clock.now().mono, len(rtypes)
-        if count < TRANSFER_NAMES_MIN or now_mono < self._no_transfer.get(zone, now_mono):
+        now_mono, name_count = self._clock.now().mono, len(rtypes)
+        if name_count < TRANSFER_NAMES_MIN or now_mono < self._axfr_retry_mono.get(zone, now_mono):
             return None
         try:
-            observed = await read_by_axfr(
-                self._client, zone, rtypes, count * TRANSFER_BYTES_PER_NAME
+            observed_records = await read_by_axfr(
+                self._client, zone, rtypes, name_count * TRANSFER_BYTES_PER_NAME
             )
         except TransferTooLarge:
-            self._no_transfer[zone] = now_mono + TRANSFER_RETRY_S
+            self._axfr_retry_mono[zone] = now_mono + TRANSFER_RETRY_S
             return None
         except ProviderRefusal as refusal:
-            if zone not in self._no_transfer:
+            if zone not in self._axfr_retry_mono:
                 log.warning("%s; until then, dnslb queries the zone's names individually", refusal)
-            self._no_transfer[zone] = now_mono + TRANSFER_RETRY_S
+            self._axfr_retry_mono[zone] = now_mono + TRANSFER_RETRY_S
             return None
         except ProviderError as error:
             log.info("%s; dnslb is querying the zone's names individually instead", error)
             return None
-        self._no_transfer.pop(zone, None)
-        return observed
+        self._axfr_retry_mono.pop(zone, None)
+        return observed_records
 
     async def prepare(self, plan: Plan, token: FencingToken) -> PreparedUpdate:
         """Wait for a free update slot, connect, and sign the update for ``plan``.
 
         The caller must call `PreparedUpdate.aclose`.
         """
-        plan.check({change.key.name for change in plan.changes})
+        plan.validate({change.key.name for change in plan.changes})
         if len(plan.changes) > BATCH_SIZE_MAX:
             raise ProviderRefusal(
                 f"an update of {plan.zone} was not sent: it has {len(plan.changes)} changes, "
@@ -319,9 +319,9 @@ class Rfc2136Provider(
                 # The name belongs to another zone. BIND would accept the update, but keep answering
                 # queries from that other zone.
                 raise ProviderRefusal(reason)
-        write = PreparedUpdate(self._client, self.fence, plan, token)
-        await write.prepare()
-        return write
+        prepared_update = PreparedUpdate(self._client, self.fence, plan, token)
+        await prepared_update.prepare()
+        return prepared_update
 
     async def rehearse(self, zone: str, names: Collection[str]) -> str:
         """Check the permission to update ``names`` with no-op updates, and return a summary.
@@ -330,7 +330,7 @@ class Rfc2136Provider(
         """
         uses_marker = self.fence is not None
         async with self._client.guard_server_switch():
-            await check_permission(self._client, zone, sorted(names), marked=uses_marker)
+            await check_permission(self._client, zone, sorted(names), is_fenced=uses_marker)
         subject = f"the records of {plural(len(names), 'name')}"
         subject += " and the ownership marker" if uses_marker else ""
         return f"the server allows {self._client.server.key_description} to update {subject}"
@@ -441,13 +441,13 @@ class PreparedUpdate:
                 await self._raise_for_rcode(response.rcode, rehearsed=True)
             except FenceLost:
                 raise
-            except ProviderError as e:
+            except ProviderError as error:
                 if not sent_count:
                     raise
                 raise OutcomeUnknown(
                     f"the update of {self._plan.zone} failed after {sent_count} of {len(requests)} "
-                    f"messages were applied: {e}"
-                ) from e
+                    f"messages were applied: {error}"
+                ) from error
         new_rrsets = (change.after for change in self._plan.changes)
         rrsets = tuple(replace(rrset, basis=None) for rrset in new_rrsets if rrset is not None)
         notices = await self._verify_addresses_stored(self._checkout)
@@ -473,11 +473,11 @@ class PreparedUpdate:
                 response = await checkout.query(self._existence_check(rrsets).to_dry_run_wire)
             except MessageTooLarge:
                 response = await checkout.query(self._existence_check(rrsets[:1]).to_dry_run_wire)
-        except ProviderError as e:
+        except ProviderError as error:
             return (
                 (
                     f"the update was accepted, but dnslb could not verify that {subject} has all "
-                    f"its addresses: {e}"
+                    f"its addresses: {error}"
                 ),
             )
         if response.rcode in UNMET:
@@ -506,29 +506,29 @@ class PreparedUpdate:
         changes = [c for c in self._plan.changes if c.after and _ttl_before(c) != c.after.ttl]
         if not changes:
             return None, ()
-        highest = max(changes, key=lambda change: change.after.ttl if change.after else 0)
-        (name, rtype), new_rrset = highest.key, highest.after
+        ttl_edit = max(changes, key=lambda change: change.after.ttl if change.after else 0)
+        (name, rtype), new_rrset = ttl_edit.key, ttl_edit.after
         assert new_rrset is not None
         for pause_s in TTL_READBACK_DELAYS_S:
             await trio.sleep(pause_s)
             try:
-                response = await checkout.query(partial(query, name, rtype))
+                response = await checkout.query(partial(encode_query, name, rtype))
                 result = interpret_response(
                     self._client.server, self._plan.zone, name, rtype, response
                 ).records
-            except ProviderError as e:
-                notice = f"could not verify the new TTL of {highest.key}: {e}"
+            except ProviderError as error:
+                notice = f"could not verify the new TTL of {ttl_edit.key}: {error}"
                 return None, (notice,)
             if not result.rdatas or result.ttl >= new_rrset.ttl:
                 return None, ()
             if set(result.rdatas) != set(_rdatas(new_rrset)):
                 continue
-            if result.ttl != _ttl_before(highest) or highest.added or highest.withdrawn:
+            if result.ttl != _ttl_before(ttl_edit) or ttl_edit.added or ttl_edit.withdrawals:
                 break
         if set(result.rdatas) != set(_rdatas(new_rrset)):
             return None, ()
         notice = (
-            f"the server lowered the TTL of {highest.key} from {new_rrset.ttl} s to {result.ttl} "
+            f"the server lowered the TTL of {ttl_edit.key} from {new_rrset.ttl} s to {result.ttl} "
             f"s; set the load balancer's ttl to {result.ttl}, or raise 'max-zone-ttl' of "
             f"{self._plan.zone}"
         )
@@ -558,12 +558,12 @@ class PreparedUpdate:
         try:
             update.to_wire(0)
             return [update]
-        except MessageTooLarge as e:
+        except MessageTooLarge as error:
             if len(changes) == 1:
                 raise ProviderRefusal(
                     f"{changes[0].key} has too many addresses for one DNS message; configure "
                     "fewer addresses"
-                ) from e
+                ) from error
             midpoint = len(changes) // 2
             return self._build_updates(changes[:midpoint]) + self._build_updates(changes[midpoint:])
 
@@ -593,7 +593,7 @@ class PreparedUpdate:
             return
         keys = sorted(change.key for change in self._plan.changes)
         try:
-            if await denied_rrsets(self._client, self._plan.zone, keys, marked=False):
+            if await find_denied_rrsets(self._client, self._plan.zone, keys, is_fenced=False):
                 return  # The cause is a missing permission, not the underscore.
         except ProviderError:
             return  # The cause is unknown, so let the caller report the plain refusal.

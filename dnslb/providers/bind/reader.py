@@ -37,7 +37,7 @@ from dnslb.net.dns.wire import (
     TsigVerifier,
     decode_name,
     encode_name,
-    query,
+    encode_query,
     to_rcode,
 )
 from dnslb.providers.bind.connections import (
@@ -82,7 +82,7 @@ class QueryResult:
     """The CNAME's target, as text."""
     is_from_dname: bool = False
     """Whether the CNAME was synthesized from a DNAME, and so is not stored in the zone."""
-    elsewhere: str = ""
+    zone_error: str = ""
     """If the name belongs to another zone, the message that explains it; otherwise empty."""
 
 
@@ -121,26 +121,26 @@ def interpret_response(
     if not response.flags & AUTHORITATIVE:
         zone_cut = _delegation_point(response, owner)
         if zone_cut is not None and is_within(zone_cut, zone) and zone_cut != zone:
-            return QueryResult(elsewhere=str(delegation_error(server, name, zone_cut, zone)))
+            return QueryResult(zone_error=str(delegation_error(server, name, zone_cut, zone)))
         raise ProviderRefusal(
             f"the server {server} is not authoritative for {name} in {zone}; check that it is "
             "the zone's primary, and that the TSIG key selects the right view"
         )
-    renamed = _is_below_dname(response, owner)
+    is_dname = _is_below_dname(response, owner)
     for rrset in response.answer:
         if rrset.owner == owner and rrset.rtype == rtype_code:
             return QueryResult(records=WireRRset(rrset.ttl, rrset.rdatas))
         if rrset.owner == owner and rrset.rtype == CNAME:
             alias = WireRRset(rrset.ttl, rrset.rdatas)
-            return QueryResult(alias=alias, target=_target(rrset.rdatas[0]), is_from_dname=renamed)
-    soa = _soa_owner(response.authority)
-    if soa is None:
+            return QueryResult(alias=alias, target=_target(rrset.rdatas[0]), is_from_dname=is_dname)
+    soa_owner = _soa_owner(response.authority)
+    if soa_owner is None:
         raise ProviderTemporary(
             f"the server {server} returned an invalid response for {name} {rtype}: it has "
             "neither records nor an SOA"
         )
-    if soa != encode_name(zone):
-        return QueryResult(elsewhere=moved_name_message(name, zone, decode_name(soa)))
+    if soa_owner != encode_name(zone):
+        return QueryResult(zone_error=moved_name_message(name, zone, decode_name(soa_owner)))
     return QueryResult()
 
 
@@ -175,13 +175,13 @@ def moved_name_message(name: str, zone: str, actual_zone: str | None) -> str:
     Raises `ProviderRefusal` if ``actual_zone`` is not a subzone, which means that ``zone`` is gone.
     """
     location = f"in the zone {actual_zone}" if actual_zone else "elsewhere"
-    sentence = (
+    message = (
         f"{name} is no longer in {zone} (it is now {location}), so nothing was written; dnslb "
         "will look up which zone to update"
     )
     if actual_zone is None or not is_within(actual_zone, zone):
-        raise ProviderRefusal(sentence)
-    return sentence
+        raise ProviderRefusal(message)
+    return message
 
 
 def _delegation_point(response: DnsResponse, owner: bytes) -> str | None:
@@ -252,15 +252,15 @@ class ObservedRecords:
     def other_zone_message(self, name: str) -> str:
         """Return the message if ``name`` belongs to another zone, or "" if it is in this one."""
         for rtype in self.rtypes[name]:
-            if reason := self.found[name, rtype].elsewhere:
+            if reason := self.found[name, rtype].zone_error:
                 return reason
         return ""
 
     def records(self, name: str, rtype: str) -> WireRRset:
-        is_hidden = self.alias(name) or self.other_zone_message(name)
+        is_hidden = self.alias_result(name) or self.other_zone_message(name)
         return WireRRset() if is_hidden else self.found[name, rtype].records
 
-    def alias(self, name: str) -> QueryResult | None:
+    def alias_result(self, name: str) -> QueryResult | None:
         """Return the query result with the CNAME at ``name``, or None if it has no CNAME."""
         if self.other_zone_message(name):
             return None
@@ -279,7 +279,7 @@ class ObservedRecords:
         ]
 
     def _prerequisites_of(self, name: str) -> Iterator[Prerequisite]:
-        alias = self.alias(name)
+        alias = self.alias_result(name)
         if alias is None:
             all_rdatas = {rtype: self.records(name, rtype).rdatas for rtype in self.rtypes[name]}
             for rtype, rdatas in all_rdatas.items():
@@ -310,47 +310,47 @@ class PrimaryZoneReader:
         """Return the zone that contains ``name`` by querying its SOA; None if it is not served."""
         server, candidate = self._client.server, name
         while candidate:
-            response = await self._client.query(partial(query, candidate, "SOA"))
+            response = await self._client.query(partial(encode_query, candidate, "SOA"))
             if response.rcode == dns.rcode.REFUSED:
                 await self._raise_if_queries_denied(candidate)
                 return None
             match zone_from_soa_response(server, candidate, response):
                 case AliasedName():
-                    candidate = _parent(candidate)
-                case NotAuthoritative(cut):
-                    await self._raise_if_delegated(name, cut)
+                    candidate = _parent_name(candidate)
+                case NotAuthoritative(zone_cut):
+                    await self._raise_if_delegated(name, zone_cut)
                     return None
                 case AuthoritativeZone(zone):
                     return zone
         return None
 
-    async def read_records(self, zone: str, rtypes: RtypesByName) -> ObservedRecords:
+    async def read_records(self, zone: str, rtypes_by_name: RtypesByName) -> ObservedRecords:
         """Query and confirm the given record types, and any CNAME, at each name."""
-        observed = ObservedRecords(rtypes)
-        await self._query_names(zone, observed, rtypes)
-        await self.confirm(zone, observed)
-        return observed
+        observed_records = ObservedRecords(rtypes_by_name)
+        await self._query_names(zone, observed_records, rtypes_by_name)
+        await self.confirm_records(zone, observed_records)
+        return observed_records
 
-    async def confirm(self, zone: str, observed: ObservedRecords) -> None:
-        """Verify the query results in ``observed`` with a no-op update, and correct them in place.
+    async def confirm_records(self, zone: str, records: ObservedRecords) -> None:
+        """Verify the query results in ``records`` with a no-op update, and correct them in place.
 
         An update's prerequisites are checked against the zone that updates modify, which may differ
         from what queries return. Raises `ProviderTemporary` if the two still differ after several
         attempts.
         """
-        suspect_names: Collection[str] = observed.rtypes
+        suspect_names: Collection[str] = records.rtypes
         for pause_s in RETRY_DELAYS_S:
-            failures = await self._all_failed_prerequisites(zone, observed, suspect_names)
+            failures = await self._all_failed_prerequisites(zone, records, suspect_names)
             if failures is None:
-                await self._drop_wildcard_answers(zone, observed)
+                await self._drop_wildcard_answers(zone, records)
             if not failures:
                 return
             names_to_requery = [
-                c.name for c in failures if not await self._drop_if_synthesized(zone, c, observed)
+                c.name for c in failures if not await self._drop_if_synthesized(zone, c, records)
             ]
             if names_to_requery:
                 await trio.sleep(pause_s)
-                await self._query_names(zone, observed, names_to_requery)
+                await self._query_names(zone, records, names_to_requery)
             suspect_names = dict.fromkeys(prerequisite.name for prerequisite in failures)
         raise ProviderTemporary(
             f"cannot read {', '.join(list(suspect_names)[:3])} reliably: the server "
@@ -383,9 +383,9 @@ class PrimaryZoneReader:
         This is the fallback for a server that refuses to evaluate prerequisites. Raises
         `ProviderError` if the result cannot be determined.
         """
-        siblings = {name: f"*.{_parent(name)}" for name in names if name != zone}
+        siblings = {name: f"*.{_parent_name(name)}" for name in names if name != zone}
         wildcards = await self.find_resolvable_names(zone, set(siblings.values()))
-        probes = {_PROBE_PREFIX + name: name for name, one in siblings.items() if one in wildcards}
+        probes = {_PROBE_PREFIX + name: name for name, w in siblings.items() if w in wildcards}
         for name in probes.values():
             if len(encode_name(name)) + len(_PROBE_PREFIX) > NAME_BYTES_MAX:
                 raise ProviderTemporary(
@@ -398,44 +398,46 @@ class PrimaryZoneReader:
     async def find_resolvable_names(self, zone: str, names: Iterable[str]) -> set[str]:
         """Return those of ``names`` that exist in ``zone`` or match one of its wildcards."""
         remaining_names, answered_names = iter(names), set[str]()
-        while part := list(islice(remaining_names, PIPELINE_MAX)):
+        while batch := list(islice(remaining_names, PIPELINE_MAX)):
             # The server does not follow an alias for a CNAME query, so NXDOMAIN is about the name.
-            replies = await self._client.query_all([partial(query, name, "CNAME") for name in part])
-            for name, response in zip(part, replies, strict=True):
+            replies = await self._client.query_all(
+                [partial(encode_query, name, "CNAME") for name in batch]
+            )
+            for name, response in zip(batch, replies, strict=True):
                 result = interpret_response(self._client.server, zone, name, "CNAME", response)
-                is_outside = result.elsewhere or _is_below_dname(response, encode_name(name))
+                is_outside = result.zone_error or _is_below_dname(response, encode_name(name))
                 if response.rcode == dns.rcode.NOERROR and not is_outside:
                     answered_names.add(name)
         return answered_names
 
-    async def _drop_wildcard_answers(self, zone: str, observed: ObservedRecords) -> None:
+    async def _drop_wildcard_answers(self, zone: str, observed_records: ObservedRecords) -> None:
         """Discard the query results that came from a wildcard, without using an update."""
-        if observed.is_transferred:
+        if observed_records.is_transferred:
             return
         answered_names = {
             name
-            async for (name, _), result in with_checkpoints(observed.found.items())
+            async for (name, _), result in with_checkpoints(observed_records.found.items())
             if result.records.rdatas or result.alias.rdatas
         }
         for name in await self.find_synthesized(zone, answered_names):
-            observed.replace_result(name, "CNAME", QueryResult())
+            observed_records.replace_result(name, "CNAME", QueryResult())
 
     async def _query_names(
-        self, zone: str, observed: ObservedRecords, names: Iterable[str]
+        self, zone: str, observed_records: ObservedRecords, names: Iterable[str]
     ) -> None:
-        observed.is_transferred = False
-        keys = [(name, rtype) for name in names for rtype in observed.rtypes[name]]
+        observed_records.is_transferred = False
+        keys = [(name, rtype) for name in names for rtype in observed_records.rtypes[name]]
         if len(keys) <= PIPELINE_MAX:
-            await self._query_batch(zone, observed, keys)
+            await self._query_batch(zone, observed_records, keys)
             return
         remaining_keys, errors = iter(keys), list[ProviderError]()
 
         async def query_worker(nursery: trio.Nursery) -> None:
             while batch := list(islice(remaining_keys, PIPELINE_MAX)):
                 try:
-                    await self._query_batch(zone, observed, batch)
-                except ProviderError as e:
-                    errors.append(e)
+                    await self._query_batch(zone, observed_records, batch)
+                except ProviderError as error:
+                    errors.append(error)
                     nursery.cancel_scope.cancel()
 
         async with trio.open_nursery() as nursery:
@@ -445,20 +447,20 @@ class PrimaryZoneReader:
             raise errors[0]
 
     async def _query_batch(
-        self, zone: str, observed: ObservedRecords, keys: list[tuple[str, str]]
+        self, zone: str, observed_records: ObservedRecords, keys: list[tuple[str, str]]
     ) -> None:
         if keys:
-            responses = await self._client.query_all([partial(query, *key) for key in keys])
+            responses = await self._client.query_all([partial(encode_query, *key) for key in keys])
             for (name, rtype), response in zip(keys, responses, strict=True):
                 result = interpret_response(self._client.server, zone, name, rtype, response)
-                observed.found[name, rtype] = result
+                observed_records.found[name, rtype] = result
 
     async def _all_failed_prerequisites(
-        self, zone: str, observed: ObservedRecords, names: Iterable[str]
+        self, zone: str, records: ObservedRecords, names: Iterable[str]
     ) -> list[Prerequisite] | None:
         remaining_names, failures = iter(names), list[Prerequisite]()
         while batch := list(islice(remaining_names, NAMES_PER_BATCH)):
-            batch_failures = await self.failed_prerequisites(zone, observed.prerequisites(batch))
+            batch_failures = await self.failed_prerequisites(zone, records.prerequisites(batch))
             if batch_failures is None:
                 return None
             failures += batch_failures
@@ -481,11 +483,11 @@ class PrimaryZoneReader:
             return prerequisites
         midpoint = len(prerequisites) // 2
         first_failures = await self.failed_prerequisites(zone, prerequisites[:midpoint])
-        second = await self.failed_prerequisites(zone, prerequisites[midpoint:])
-        return None if first_failures is None or second is None else first_failures + second
+        remainder = await self.failed_prerequisites(zone, prerequisites[midpoint:])
+        return None if first_failures is None or remainder is None else first_failures + remainder
 
     async def _drop_if_synthesized(
-        self, zone: str, prerequisite: Prerequisite, observed: ObservedRecords
+        self, zone: str, prerequisite: Prerequisite, observed_records: ObservedRecords
     ) -> bool:
         """Discard a query result whose records are not in the zone, because they came from a
         wildcard or from another zone. Return whether the result was discarded.
@@ -498,9 +500,9 @@ class PrimaryZoneReader:
         result = (
             QueryResult()
             if actual_zone == zone
-            else QueryResult(elsewhere=moved_name_message(prerequisite.name, zone, actual_zone))
+            else QueryResult(zone_error=moved_name_message(prerequisite.name, zone, actual_zone))
         )
-        observed.replace_result(prerequisite.name, prerequisite.rtype, result)
+        observed_records.replace_result(prerequisite.name, prerequisite.rtype, result)
         return True
 
     async def _raise_if_queries_denied(self, name: str) -> None:
@@ -514,11 +516,11 @@ class PrimaryZoneReader:
             response = await self._client.query(DynamicUpdate(zone).to_dry_run_wire)
             if response.rcode != dns.rcode.NOTAUTH:
                 raise query_error(self._client.server, zone, dns.rcode.REFUSED)
-            zone = _parent(zone)
+            zone = _parent_name(zone)
 
     async def _raise_if_delegated(self, name: str, zone_cut: str | None) -> None:
         """Raise `ProviderRefusal` if one of this server's zones delegates ``name`` elsewhere."""
-        parent_name = _parent(zone_cut) if zone_cut else ""
+        parent_name = _parent_name(zone_cut) if zone_cut else ""
         if zone_cut and parent_name and (zone := await self.find_zone(parent_name)) is not None:
             raise delegation_error(self._client.server, name, zone_cut, zone)
 
@@ -531,7 +533,7 @@ async def with_checkpoints(items: Iterable[T]) -> AsyncIterator[T]:
         yield item
 
 
-def _parent(name: str) -> str:
+def _parent_name(name: str) -> str:
     return name.partition(".")[2]
 
 
@@ -578,7 +580,7 @@ class TransferReader:
         self.rcode = dns.rcode.NOERROR
         self.is_done = False
 
-    def feed(self, wire: bytes) -> Iterator[None]:
+    def feed(self, wire_message: bytes) -> Iterator[None]:
         """Parse one message, as a generator that yields periodically and must be exhausted.
 
         Sets `rcode`, and sets `is_done` after the final SOA. Raises `BadMessage` if the message is
@@ -586,7 +588,7 @@ class TransferReader:
         """
         if self.is_done:
             raise BadMessage("the server sent more data after the final SOA")
-        message = DnsMessageReader(wire)
+        message = DnsMessageReader(wire_message)
         message.check_is_response_to(self._request, is_transfer=True)
         for count, (section, owner, rtype, ttl, start, end) in enumerate(message.records(), 1):
             if count % STEP_RECORDS == 0:
@@ -594,7 +596,7 @@ class TransferReader:
             if section == ANSWER:
                 self._add_record(message, owner, rtype, ttl, start, end)
         self.rcode = to_rcode(message.rcode)
-        self._verifier.check(message, is_last=self.is_done)
+        self._verifier.verify_message(message, is_last=self.is_done)
 
     def _add_record(
         self, message: DnsMessageReader, owner: bytes, rtype: int, ttl: int, start: int, end: int
@@ -649,16 +651,17 @@ async def read_by_axfr(
 ) -> ObservedRecords:
     """Read the A and AAAA records of many names with one zone transfer (AXFR, RFC 5936).
 
-    The result still has to be confirmed by `PrimaryZoneReader.confirm`. Raises `TransferTooLarge`
-    as soon as more than ``bytes_max`` have arrived, and `ProviderError` on other failures.
+    The result still has to be confirmed by `PrimaryZoneReader.confirm_records`. Raises
+    `TransferTooLarge` as soon as more than ``bytes_max`` have arrived, and `ProviderError` on other
+    failures.
     """
     names_by_wire = {encode_name(name): name async for name in with_checkpoints(rtypes)}
-    request = client.sign(partial(query, zone, "AXFR"))
+    request = client.sign(partial(encode_query, zone, "AXFR"))
     reader = TransferReader(zone, names_by_wire, request)
     connection = await client.connect()
     try:
         with trio.fail_after(TRANSFER_S_MAX):
-            await _receive(client, connection, reader, request, bytes_max)
+            await _receive_transfer(client, connection, reader, request, bytes_max)
     except (ConnectionLost, BadMessage, trio.TooSlowError) as e:
         if (refusal := tsig_error(client.server, e)) is not None:
             raise refusal from e
@@ -672,7 +675,7 @@ async def read_by_axfr(
     return await _to_observed_records(client, reader, rtypes)
 
 
-async def _receive(
+async def _receive_transfer(
     client: DnsServerClient,
     connection: DnsConnection,
     reader: TransferReader,
@@ -680,11 +683,11 @@ async def _receive(
     bytes_max: int,
 ) -> None:
     await connection.send(request.wire, limit_s=RESPONSE_S_MAX)
-    size = 0
+    received_bytes = 0
     while not reader.is_done:
         message = await connection.receive(RESPONSE_S_MAX)
-        size += len(message)
-        if size > bytes_max:
+        received_bytes += len(message)
+        if received_bytes > bytes_max:
             raise TransferTooLarge
         for _ in reader.feed(message):
             await trio.lowlevel.checkpoint()
@@ -694,19 +697,19 @@ async def _receive(
 
 
 async def _to_observed_records(
-    client: DnsServerClient, reader: TransferReader, rtypes: RtypesByName
+    client: DnsServerClient, reader: TransferReader, rtypes_by_name: RtypesByName
 ) -> ObservedRecords:
-    transfer, observed = reader.records, ObservedRecords(rtypes, is_transferred=True)
+    transfer, zone_records = reader.records, ObservedRecords(rtypes_by_name, is_transferred=True)
     empty_result = QueryResult()
-    async for name in with_checkpoints(rtypes):
+    async for name in with_checkpoints(rtypes_by_name):
         name_result = transfer.aliases.get(name, empty_result)
         if transfer.zone_cuts and (zone_cut := reader.delegation_above(name)):
             name_result = QueryResult(
-                elsewhere=str(delegation_error(client.server, name, zone_cut, reader.zone))
+                zone_error=str(delegation_error(client.server, name, zone_cut, reader.zone))
             )
-        for rtype in rtypes[name]:
+        for rtype in rtypes_by_name[name]:
             records = transfer.addresses.get((name, rtype)) if name_result is empty_result else None
-            observed.found[name, rtype] = (
+            zone_records.found[name, rtype] = (
                 QueryResult(WireRRset(records[0], tuple(records[1]))) if records else name_result
             )
-    return observed
+    return zone_records

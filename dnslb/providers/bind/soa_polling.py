@@ -25,7 +25,7 @@ from dnslb.net.dns.wire import (
     BadMessage,
     DnsMessageReader,
     encode_name,
-    query,
+    encode_query,
     to_rcode,
 )
 from dnslb.ports import ZoneChangeListener
@@ -85,7 +85,7 @@ def parse_soa_response(response: bytes) -> SoaPollResult:
 class _CachedRecords(NamedTuple):
     """The records that were read while acquiring a zone's marker, and when."""
 
-    observed: ObservedRecords
+    records: ObservedRecords
     cached_mono: float
 
 
@@ -99,7 +99,7 @@ class WatchedZone:
     serial: int | None = None
     update_count: int = 0
     """How many of dnslb's own updates to the zone are already reflected in ``serial``."""
-    updates_before: int = 0
+    prev_done_count: int = 0
     """The number of our updates that had completed when ``serial`` was queried."""
     error: str = ""
     other_zones: dict[str, bytes] = field(default_factory=dict)
@@ -134,22 +134,22 @@ class WatchedZone:
     def _is_own_increment(self, serial: int, done_count: int, now: int) -> bool:
         """Record a polled serial, and return whether our own updates explain its increase."""
         if self.serial is None:
-            self.serial, self.update_count, self.updates_before = serial, done_count, done_count
+            self.serial, self.update_count, self.prev_done_count = serial, done_count, done_count
             return True
         increment = serial_distance(self.serial, serial)
         is_own = 0 <= increment <= now - self.update_count
         self.update_count = self.update_count + increment if is_own else done_count
-        if done_count == self.updates_before:
+        if done_count == self.prev_done_count:
             # dnslb has completed no update since the previous poll, so the serial should reflect
             # all of our updates. Count them all as seen; otherwise an update that did not raise the
             # serial could hide a later external change.
             self.update_count = max(self.update_count, done_count)
-        self.serial, self.updates_before = serial, done_count
+        self.serial, self.prev_done_count = serial, done_count
         return is_own
 
     def needs_reread(self, now_mono: float) -> bool:
         """Return whether the zone has changed and is due to be read again."""
-        due_flags = [throttle.is_due(now_mono) for throttle in (self.records, self.throttle)]
+        due_flags = [throttle.take_if_due(now_mono) for throttle in (self.records, self.throttle)]
         return any(due_flags)
 
     def next_name(self) -> str | None:
@@ -167,7 +167,7 @@ class SoaPoll(NamedTuple):
     """The number of our updates to the zone that had completed when the query was sent."""
 
     def to_wire(self, message_id: int) -> bytes:
-        return query(self.name, "SOA", message_id)
+        return encode_query(self.name, "SOA", message_id)
 
 
 class SoaPoller:
@@ -198,7 +198,7 @@ class SoaPoller:
         """
         poll = self.baseline_poll(zone, names)
         if self._change_listener is not None and poll.zone_state.serial is None:
-            await self._poll([poll])
+            await self._poll_changed_zones([poll])
 
     def baseline_poll(self, zone: str, names: Collection[str]) -> SoaPoll:
         """Start watching ``zone``, and return an SOA query for the caller to send immediately.
@@ -209,14 +209,14 @@ class SoaPoller:
         zone_state.names = tuple(sorted(names))
         return self._with_update_count(SoaPoll(zone, zone_state, zone_state.next_name() or zone))
 
-    def cache_records(self, poll: SoaPoll, response: bytes, observed: ObservedRecords) -> None:
-        """Cache the records ``observed``, which were read together with the SOA response
+    def cache_records(self, poll: SoaPoll, response: bytes, records: ObservedRecords) -> None:
+        """Cache the records ``records``, which were read together with the SOA response
         ``response``.
 
         The next read of the zone can use them instead of querying the server, if it comes soon and
         no other writer has changed the zone.
         """
-        poll.zone_state.cached_records = _CachedRecords(observed, self._clock.now().mono)
+        poll.zone_state.cached_records = _CachedRecords(records, self._clock.now().mono)
         self._record_response(poll, response)
 
     def pop_cached_records(self, zone: str, names: Collection[str]) -> ObservedRecords | None:
@@ -224,28 +224,28 @@ class SoaPoller:
         zone_state = self._zones.get(zone)
         if zone_state is None or zone_state.cached_records is None:
             return None
-        (observed, cached_mono), zone_state.cached_records = zone_state.cached_records, None
+        (records, cached_mono), zone_state.cached_records = zone_state.cached_records, None
         is_stale = self._clock.now().mono > cached_mono + CACHE_AGE_S_MAX
-        return None if is_stale or observed.rtypes.keys() != set(names) else observed
+        return None if is_stale or records.rtypes.keys() != set(names) else records
 
     async def run(self, listener: ZoneChangeListener) -> None:
         """Poll the zones and report changes and outages to ``listener``, until cancelled."""
         self._change_listener = listener
-        failures, last_response_mono = 0, self._clock.now().mono
+        failure_count, last_response_mono = 0, self._clock.now().mono
         while True:
-            began_mono = self._clock.now().mono
+            start_mono = self._clock.now().mono
             self._set_zones(listener.zones())
             try:
                 await self._poll_round(listener)
-                failures, pause_s, last_response_mono = 0, ROUND_S, began_mono
+                failure_count, pause_s, last_response_mono = 0, ROUND_S, start_mono
                 listener.report_unresponsive(None)
             except ProviderError as error:
                 # A failed poll says nothing about the zones, so none is reported as changed.
-                failures += 1
-                pause_s = _RETRY_BACKOFF.delay_s(failures, 0.0)
+                failure_count += 1
+                pause_s = _RETRY_BACKOFF.delay_s(failure_count, 0.0)
                 if self._clock.now().mono - last_response_mono >= UNRESPONSIVE_S:
                     listener.report_unresponsive(error)
-            await trio.sleep(max(0.0, began_mono + pause_s - self._clock.now().mono))
+            await trio.sleep(max(0.0, start_mono + pause_s - self._clock.now().mono))
 
     def _set_zones(self, zones: Collection[str]) -> None:
         for zone in self._zones.keys() - set(zones):
@@ -260,15 +260,15 @@ class SoaPoller:
             SoaPoll(zone, zone_state, zone_state.next_name() or zone)
             for zone, zone_state in self._zones.items()
         ]
-        capacity = max(int(ROUND_S * QUERIES_PER_S) - len(polls), len(polls) // 4)
-        count = sum(len(zone_state.names) for zone_state in self._zones.values())
+        extra_poll_budget = max(int(ROUND_S * QUERIES_PER_S) - len(polls), len(polls) // 4)
+        name_count = sum(len(zone_state.names) for zone_state in self._zones.values())
         polled_keys = {(poll.zone, poll.name) for poll in polls}
-        extra_polls = islice(self._extra_polls, min(capacity, count))
+        extra_polls = islice(self._extra_polls, min(extra_poll_budget, name_count))
         polls += [poll for poll in extra_polls if (poll.zone, poll.name) not in polled_keys]
         for start in range(0, len(polls), PIPELINE_MAX):
             batch = polls[start : start + PIPELINE_MAX]
             await self._yield_to_updates()
-            if changed_zones := await self._poll(batch):
+            if changed_zones := await self._poll_changed_zones(batch):
                 listener.report_changed(changed_zones)
             await trio.sleep(len(batch) / QUERIES_PER_S)
 
@@ -286,7 +286,7 @@ class SoaPoller:
                 for name in zone_state.names:
                     yield SoaPoll(zone, zone_state, name)
 
-    async def _poll(self, polls: Sequence[SoaPoll]) -> list[str]:
+    async def _poll_changed_zones(self, polls: Sequence[SoaPoll]) -> list[str]:
         """Send the SOA queries, and return the zones that have to be read again."""
         async with self._client.checkout() as checkout:
             polls = [self._with_update_count(poll) for poll in polls]
@@ -297,13 +297,13 @@ class SoaPoller:
         return [poll.zone for poll in polls if poll.zone_state.needs_reread(now_mono)]
 
     def _with_update_count(self, poll: SoaPoll) -> SoaPoll:
-        return poll._replace(updates_done=self._client.updates_done[poll.zone_state.apex])
+        return poll._replace(updates_done=self._client.update_counts[poll.zone_state.apex])
 
     def _record_response(self, poll: SoaPoll, response: bytes) -> None:
         client, zone_state = self._client, poll.zone_state
         # Count our updates in flight too: one of them may already have raised the serial, although
         # its response has not arrived.
-        now = client.updates_done[zone_state.apex] + client.updates_in_flight[zone_state.apex]
+        now = client.update_counts[zone_state.apex] + client.updates_in_flight[zone_state.apex]
         zone_state.record_poll(poll.name, parse_soa_response(response), poll.updates_done, now)
         if zone_state.records.is_pending or zone_state.throttle.is_pending:
             zone_state.cached_records = None

@@ -13,7 +13,7 @@ from dnslb.net.dns.wire import (
     MESSAGE_BYTES_MAX,
     NONE,
     QUESTION_STRUCT,
-    RECORD,
+    RECORD_HEADER,
     RTYPES,
     UPDATE,
     encode_name,
@@ -101,20 +101,20 @@ class DynamicUpdate:
         return self._to_wire(message_id, [])
 
     def _to_wire(self, message_id: int, changes: list[tuple[str, int, int, int, bytes]]) -> bytes:
-        names = _CompressingBuffer(self._zone)
+        writer = _CompressingBuffer(self._zone)
         conditions = [_prerequisite_records(prerequisite) for prerequisite in self.prerequisites]
-        count = sum(len(records) for records in conditions)
-        names.buffer += HEADER.pack(message_id, UPDATE, 1, count, len(changes), 0)
-        names.write(self._zone)
-        names.buffer += QUESTION_STRUCT.pack(RTYPES["SOA"], IN)
+        condition_count = sum(len(records) for records in conditions)
+        writer.buffer += HEADER.pack(message_id, UPDATE, 1, condition_count, len(changes), 0)
+        writer.write_name(self._zone)
+        writer.buffer += QUESTION_STRUCT.pack(RTYPES["SOA"], IN)
         for records in (*conditions, changes):
             for name, rtype, rclass, ttl, rdata in records:
-                names.write(name)
-                names.buffer += RECORD.pack(rtype, rclass, ttl, len(rdata))
-                names.buffer += rdata
-        if len(names.buffer) > MESSAGE_BYTES_MAX - _TSIG_RESERVED_BYTES:
-            raise MessageTooLarge(f"{len(names.buffer)} bytes")
-        return bytes(names.buffer)
+                writer.write_name(name)
+                writer.buffer += RECORD_HEADER.pack(rtype, rclass, ttl, len(rdata))
+                writer.buffer += rdata
+        if len(writer.buffer) > MESSAGE_BYTES_MAX - _TSIG_RESERVED_BYTES:
+            raise MessageTooLarge(f"{len(writer.buffer)} bytes")
+        return bytes(writer.buffer)
 
 
 def _prerequisite_records(prerequisite: Prerequisite) -> list[tuple[str, int, int, int, bytes]]:
@@ -133,7 +133,7 @@ class _CompressingBuffer:
         self._zone = zone
         self._name_offsets: dict[str, int] = {}
 
-    def write(self, name: str) -> None:
+    def write_name(self, name: str) -> None:
         offset = self._name_offsets.get(name)
         if offset is not None:
             self.buffer += (0xC000 | offset).to_bytes(2, "big")
@@ -143,6 +143,6 @@ class _CompressingBuffer:
         zone = self._zone
         if name != zone and name.endswith("." + zone):
             self.buffer += encode_name(name[: -len(zone) - 1])[:-1]
-            self.write(zone)
+            self.write_name(zone)
         else:
             self.buffer += encode_name(name)

@@ -16,7 +16,7 @@ import dns.rcode
 import dns.rdatatype
 
 from dnslb.model.dns.wildcards import SIGNING_TYPES, Wildcard, wildcards_above
-from dnslb.net.dns.wire import RTYPES, encode_name, query
+from dnslb.net.dns.wire import RTYPES, encode_name, encode_query
 from dnslb.providers.bind.connections import PIPELINE_MAX, DnsServerClient
 from dnslb.providers.bind.primary_server import query_error
 from dnslb.providers.bind.reader import NAMES_PER_BATCH, PrimaryZoneReader
@@ -42,7 +42,7 @@ class WildcardFinder:
         """Return the wildcard that answers for each of ``names``. Raises `ProviderError`."""
         wildcards_by_name = {name: wildcards_above(name, self._zone) for name in names}
         owners = await self._existing_names(
-            sorted({one for wildcard_names in wildcards_by_name.values() for one in wildcard_names})
+            sorted({w for wildcard_names in wildcards_by_name.values() for w in wildcard_names})
         )
         names_by_owner: dict[str, list[str]] = {}
         for name, candidates in wildcards_by_name.items():
@@ -54,10 +54,10 @@ class WildcardFinder:
             wildcard = Wildcard(owner, tuple(sorted(set().union(*rtype_sets))))
             rtype = next((candidate for candidate in wildcard.rtypes if candidate in RTYPES), "ANY")
             rtype_sets = await self._query_types([(name, rtype) for name in subdomains])
-            answered = [name for name, rtypes in zip(subdomains, rtype_sets, strict=True) if rtypes]
+            matches = [name for name, rtypes in zip(subdomains, rtype_sets, strict=True) if rtypes]
             if wildcard.rtypes:
                 wildcards |= dict.fromkeys(
-                    set(answered) - await self._existing_names(answered), wildcard
+                    set(matches) - await self._existing_names(matches), wildcard
                 )
         return wildcards
 
@@ -68,8 +68,8 @@ class WildcardFinder:
             are_unused = not names or await self._reader.prerequisites_hold(self._zone, prereqs)
             if are_unused is None:
                 # This includes empty non-terminals, which `find` ignores: they have no records.
-                answered = await self._reader.find_resolvable_names(self._zone, names)
-                return answered - await self._reader.find_synthesized(self._zone, answered)
+                live_names = await self._reader.find_resolvable_names(self._zone, names)
+                return live_names - await self._reader.find_synthesized(self._zone, live_names)
             if are_unused:
                 return set()
             if len(names) == 1:
@@ -82,9 +82,11 @@ class WildcardFinder:
         rtype_sets: list[set[str]] = []
         for start in range(0, len(questions), PIPELINE_MAX):
             batch = questions[start : start + PIPELINE_MAX]
-            responses = await self._client.query_all([partial(query, *one) for one in batch])
+            responses = await self._client.query_all(
+                [partial(encode_query, *pair) for pair in batch]
+            )
             for (name, queried_rtype), response in zip(batch, responses, strict=True):
-                codes = (one.rtype for one in response.answer if one.owner == encode_name(name))
+                codes = (rr.rtype for rr in response.answer if rr.owner == encode_name(name))
                 rtypes = {dns.rdatatype.RdataType.to_text(code) for code in codes}
                 # Tolerate an error response to an ANY query, which servers may refuse, or at a
                 # CNAME, where a loop causes SERVFAIL. Failing the read would block the zone's other

@@ -135,13 +135,13 @@ class CloudflareApi:
         """
         try:
             zone = await self._get(f"/zones/{zone_id}", f"reading the zone {name}", Zone, {})
-            is_same = zone.name == name
+            is_match = zone.name == name
         except ProviderRefusal as refusal:
             if not is_denied(refusal):
                 raise
             zone = Zone(zone_id, name)
-            is_same = all(is_within(record.name, name) for record in await self.sample(zone, {}))
-        if not is_same:
+            is_match = all(is_within(record.name, name) for record in await self.sample(zone, {}))
+        if not is_match:
             raise ProviderRefusal(
                 f"the id {zone_id} in cloudflare-zones belongs to a zone other than {name}, so "
                 "dnslb does not use it; copy the Zone ID from the zone's Overview page"
@@ -165,8 +165,8 @@ class CloudflareApi:
         if not self.http.decode(body, action, _Response[object], is_write=True).success:
             raise self.http.invalid_response(action, "it reports a failure", writes=True)
 
-    async def _get(self, path: str, action: str, kind: type[T], advice: Mapping[int, str]) -> T:
-        response = _Response[kind]  # type: ignore[valid-type]
+    async def _get(self, path: str, action: str, schema: type[T], advice: Mapping[int, str]) -> T:
+        response = _Response[schema]  # type: ignore[valid-type]
         envelope = await self.http.read(path, action, response, advice=advice)
         if not envelope.success:
             raise self.http.invalid_response(action, "it reports a failure")
@@ -177,12 +177,12 @@ class CloudflareApi:
         path: str,
         query: Mapping[str, object],
         action: str,
-        kind: type[Item],
+        item_type: type[Item],
         advice: Mapping[int, str],
     ) -> tuple[list[Item], int]:
         items: dict[str, Item] = {}
-        totals = set()
-        response = _Page[list[kind]]  # type: ignore[valid-type]
+        total_counts = set()
+        response = _Page[list[item_type]]  # type: ignore[valid-type]
         for page_number in count(1):
             url, previous_count = f"{path}?{urlencode({**query, 'page': page_number})}", len(items)
             page = await self.http.read(url, action, response, advice=advice)
@@ -190,12 +190,12 @@ class CloudflareApi:
                 raise self.http.invalid_response(action, "it reports a failure")
             page_items: list[Item] = page.result
             items |= {item.id: item for item in page_items}
-            totals.add(page.result_info.total_count)
+            total_counts.add(page.result_info.total_count)
             if len(items) == previous_count or len(items) >= page.result_info.total_count:
                 break
         # Pages are requested by number, so a concurrent change can move an item to a page that was
         # already fetched. Comparing the counts detects that.
-        if totals != {len(items)}:
+        if total_counts != {len(items)}:
             raise ProviderTemporary(
                 f"Cloudflare returned an incomplete list while {action}, probably because the list "
                 "was being changed; dnslb ignores that response and will retry"

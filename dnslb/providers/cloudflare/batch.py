@@ -38,10 +38,10 @@ class Operations:
 
     def drop_tags(self) -> list[str]:
         """Remove the tags from all operations, and return the names that had any."""
-        tagged = [operation for operation in (*self.patches, *self.posts) if operation.get("tags")]
-        for operation in tagged:
+        ops = [operation for operation in (*self.patches, *self.posts) if operation.get("tags")]
+        for operation in ops:
             operation["tags"] = []
-        return sorted({operation["name"] for operation in tagged})
+        return sorted({operation["name"] for operation in ops})
 
 
 def to_service_record(record: Record, *, is_proxied: bool) -> ServiceRecord:
@@ -82,7 +82,7 @@ def patch_of(record: Record, **changes: object) -> Fields:
 
 def replace_txt_records(edit: RRsetEdit, comment: str | None, batch: Operations) -> None:
     """Replace TXT records instead of patching them, so that conditions on their old ids fail."""
-    batch.deletes += ({"id": api_record(record).id} for record in edit.present)
+    batch.deletes += ({"id": api_record(record).id} for record in edit.old_rrs)
     new_fields = {"name": edit.key.name, "type": "TXT", "ttl": max(edit.ttl, TTL_S_MIN)}
     new_fields |= {"comment": comment} if comment else {}
     batch.posts += ({**new_fields, "content": f'"{value}"'} for value in edit.values)
@@ -94,7 +94,7 @@ class NameEdit:
     def __init__(self, edits: Sequence[RRsetEdit], records: Iterable[Record]) -> None:
         self._edits = edits
         self._records = list(records)
-        self._proxied = any(e.proxied for e in edits) or any(r.proxied for r in self._records)
+        self._is_proxied = any(e.proxied for e in edits) or any(r.proxied for r in self._records)
 
     def add_to(self, early_ops: Operations, batch: Operations, *, may_touch: bool) -> None:
         """Add this name's operations to ``batch``, or to ``early_ops`` if they must apply first.
@@ -114,7 +114,7 @@ class NameEdit:
             # Records of a type that is not edited may belong to someone else.
             edited_rtypes = {edit.key.rtype for edit in self._edits}
             proxy_holder = max(kept_records, key=lambda r: (r.proxied, r.type in edited_rtypes))
-            if self._proxied and not proxy_holder.proxied:
+            if self._is_proxied and not proxy_holder.proxied:
                 # Make the remaining record proxied in the earlier batch. Move its planned patch
                 # there too, so that no batch patches the record twice.
                 patches = [patch for patch in ops.patches if patch["id"] == proxy_holder.id]
@@ -131,35 +131,35 @@ class NameEdit:
         batch.posts += ops.posts
 
     def _add_rrset(self, edit: RRsetEdit, name_ops: Operations) -> None:
-        for one in edit.present:
-            record = api_record(one)
-            if one.value in edit.values and one.ttl != edit.ttl and not self._proxied:
+        for entry in edit.old_rrs:
+            record = api_record(entry)
+            if entry.value in edit.values and entry.ttl != edit.ttl and not self._is_proxied:
                 name_ops.patches.append(patch_of(record, ttl=_api_ttl(edit.ttl, is_auto=False)))
-        removed = [api_record(record) for record in edit.present if record.value not in edit.values]
-        removed.sort(key=lambda record: not record.proxied)
-        current_values = {record.value for record in edit.present}
-        for old, value in zip_longest(removed, (v for v in edit.values if v not in current_values)):
+        extras = [api_record(record) for record in edit.old_rrs if record.value not in edit.values]
+        extras.sort(key=lambda record: not record.proxied)
+        current_values = {record.value for record in edit.old_rrs}
+        for rr, value in zip_longest(extras, (v for v in edit.values if v not in current_values)):
             if value is None:
-                name_ops.deletes.append({"id": old.id})
-            elif old is None:
-                fields = self._fields(edit, value, self._shared_attributes())
+                name_ops.deletes.append({"id": rr.id})
+            elif rr is None:
+                fields = self._record_fields(edit, value, self._shared_attributes())
                 name_ops.posts.append({"name": edit.key.name, "type": edit.key.rtype, **fields})
             else:
-                fields = self._fields(edit, value, _attributes(old))
-                name_ops.patches.append(patch_of(old, **_with_removals(_attributes(old), fields)))
+                fields = self._record_fields(edit, value, _attributes(rr))
+                name_ops.patches.append(patch_of(rr, **_with_removals(_attributes(rr), fields)))
 
     def _shared_attributes(self) -> Fields:
         """Return the attributes that affect traffic, which a new record takes from its siblings."""
-        attrs = {key: value for one in self._records for key, value in _attributes(one).items()}
+        attrs = {key: value for r in self._records for key, value in _attributes(r).items()}
         return {key: value for key, value in attrs.items() if key not in ("comment", "tags")}
 
-    def _fields(self, edit: RRsetEdit, value: str, inherited_fields: Fields) -> Fields:
+    def _record_fields(self, edit: RRsetEdit, value: str, inherited_fields: Fields) -> Fields:
         """Return the fields for ``value``: its last attributes, else ``inherited_fields``."""
         saved_json = dict(edit.attributes).get(value)
         fields = dict(inherited_fields) if saved_json is None else msgspec.json.decode(saved_json)
         fields["ttl"] = _api_ttl(edit.ttl, is_auto=fields.pop("auto_ttl", False))
         fields["content"] = value.removesuffix(".") if edit.key.rtype == CNAME else value
-        if self._proxied:
+        if self._is_proxied:
             return fields | {"proxied": True, "ttl": AUTO_TTL}
         fields.pop("private_routing", None)  # Cloudflare allows this only if proxied.
         return fields

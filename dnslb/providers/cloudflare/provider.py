@@ -34,14 +34,14 @@ from dnslb.providers.common.generic_provider import (
 from dnslb.providers.common.http_dump import DumpCallback
 from dnslb.providers.common.readiness_trial import block_names
 from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord
-from dnslb.providers.hosted.api import Batch, Listing
+from dnslb.providers.hosted.api import Batch, ZoneListing
 from dnslb.providers.hosted.provider import HostedProvider
 from dnslb.providers.hosted.zone_choice import (
-    SIDE_CHECK_S_MAX,
+    OPTIONAL_CHECK_S_MAX,
     CacheByKey,
     CandidateZone,
+    none_if_denied,
     refresh_on_error,
-    unless_denied,
 )
 
 log = logging.getLogger(__name__)
@@ -61,7 +61,7 @@ ACTIVE_AGE_S_MAX = 3600.0
 class CloudflareService:
     """Implements `dnslb.providers.hosted.api.HostedApi` for Cloudflare.
 
-    ``token`` returns the API token. ``token_file`` is the file that holds the token, if any. If
+    ``get_token`` returns the API token. ``token_file`` is the file that holds the token, if any. If
     ``zone_ids`` is not empty, only those zones are used, and the account's zones are not listed.
     Raises `ConfigError` for an invalid URL.
     """
@@ -74,13 +74,13 @@ class CloudflareService:
     def __init__(
         self,
         url: str,
-        token: Callable[[], str],
+        get_token: Callable[[], str],
         token_file: SecretFile | None = None,
         zone_ids: Mapping[str, str] = {},
         dump: DumpCallback | None = None,
         clock: Clock | None = None,
     ) -> None:
-        self.token, self.token_file = token, token_file
+        self.token, self.token_file = get_token, token_file
         self.api = CloudflareApi(
             http_api.JsonApi(
                 self.name,
@@ -101,7 +101,7 @@ class CloudflareService:
         """
         self._zone_ids = zone_ids
         self._zone_cache = CacheByKey[Zone]()
-        self._listing_cache = CacheByKey[Listing | None]()
+        self._listing_cache = CacheByKey[ZoneListing | None]()
         self._page_counts: dict[str, int] = {}
 
     async def _list_zones(self) -> Mapping[str, Sequence[Zone]]:
@@ -115,7 +115,7 @@ class CloudflareService:
                 "Cloudflare lists no zone for this token, so dnslb cannot update DNS; give the "
                 "token the permission Zone:Zone:Read for your zone, or set cloudflare-zones"
             )
-        return {n: [z for z in same if z.status == "active"] or same for n, same in by_name.items()}
+        return {n: [z for z in dups if z.status == "active"] or dups for n, dups in by_name.items()}
 
     async def zones_named(self, name: str, age_s_max: float = inf) -> Sequence[Zone]:
         """Return the zones named ``name``. Each configured id is looked up by itself."""
@@ -123,7 +123,7 @@ class CloudflareService:
             return (await self.zones.get(age_s_max)).get(name, ())
         return [await self._zone_cache.get(name, age_s_max, partial(self.api.zone, name, zone_id))]
 
-    async def candidates(self, name: str) -> list[CandidateZone]:
+    async def candidate_zones(self, name: str) -> list[CandidateZone]:
         """Return the zones that could hold ``name``; of configured ones, only the longest match.
 
         Cloudflare activates a zone once it is delegated.
@@ -138,11 +138,11 @@ class CloudflareService:
     async def records_for_zone_choice(self, zone: CandidateZone) -> Sequence[ServiceRecord]:
         """Return the zone's records as recently read; none if access is denied."""
 
-        async def load() -> Listing | None:
-            result = await unless_denied(self.api.records(Zone(zone.id, zone.name), {}))
+        async def load_listing() -> ZoneListing | None:
+            result = await none_if_denied(self.api.records(Zone(zone.id, zone.name), {}))
             return result and _listing(*result)
 
-        listing = await self._listing_cache.get(zone.id, ZONE_MISS_AGE_S_MAX, load)
+        listing = await self._listing_cache.get(zone.id, ZONE_MISS_AGE_S_MAX, load_listing)
         return listing.records if listing else ()
 
     async def zone(self, name: str, age_s_max: float = inf) -> Zone:
@@ -174,39 +174,39 @@ class CloudflareService:
         async with refresh_on_error(partial(self.zones_named, zone.name)):
             return await self.api.records(zone, filters)
 
-    async def read_zone(self, zone: str) -> Listing:
+    async def read_zone(self, zone: str) -> ZoneListing:
         records, self._page_counts[zone] = await self._records(await self.zone(zone), {})
         return _listing(records, self._page_counts[zone])
 
-    async def read_name(self, zone: str, name: str) -> Listing:
+    async def read_name(self, zone: str, name: str) -> ZoneListing:
         api_zone, marker = await self.zone(zone), marker_name(zone)
         by_name: dict[str, list[Record]] = {name: [], marker: []}
-        calls = 0
+        call_count = 0
         if name != marker:
             filters = {"match": "any", "name.exact": name, "name.startswith": marker}
-            records, calls = await self._records(api_zone, filters)
+            records, call_count = await self._records(api_zone, filters)
             by_name = {owner: [r for r in records if r.name == owner] for owner in by_name}
         # Cloudflare does not document that "match" combines two name filters, so only a query with
         # a single filter proves that a name has no records.
-        for missing in [owner for owner, records in by_name.items() if not records]:
-            by_name[missing], extra_calls = await self._records(api_zone, {"name.exact": missing})
-            calls += extra_calls
-        return _listing([record for records in by_name.values() for record in records], calls)
+        for fqdn in [owner for owner, records in by_name.items() if not records]:
+            by_name[fqdn], extra_calls = await self._records(api_zone, {"name.exact": fqdn})
+            call_count += extra_calls
+        return _listing([record for records in by_name.values() for record in records], call_count)
 
     def batch_share(self, edit: RRsetEdit) -> float:
-        old_values = {record.value for record in edit.present}
-        is_same_ttl = all(record.ttl == edit.ttl for record in edit.present)
-        changed = old_values ^ set(edit.values) if is_same_ttl else old_values | set(edit.values)
+        old_values = {record.value for record in edit.old_rrs}
+        is_same_ttl = all(record.ttl == edit.ttl for record in edit.old_rrs)
+        changes = old_values ^ set(edit.values) if is_same_ttl else old_values | set(edit.values)
         # Add one operation, which may be needed to keep the name proxied. One operation of each
         # batch is reserved for the condition on the ownership marker.
-        return (len(changed) + 1) / (OPERATIONS_MAX - 1)
+        return (len(changes) + 1) / (OPERATIONS_MAX - 1)
 
     async def send(self, batch: Batch) -> None:
         zone = await self.zone(batch.zone)
-        early_ops, main = await self._operations(zone, batch)
+        early_ops, main_ops = await self._build_operations(zone, batch)
         if CURRENT_TURN.get().is_displaced:  # Building the operations may have taken a call.
             raise PartlyWritten(dict.fromkeys(edit.key for edit in batch.edits))
-        for operations in (early_ops, main) if early_ops.body() else (main,):
+        for operations in (early_ops, main_ops) if early_ops.body() else (main_ops,):
             operations.patches += (batches.patch_of(batches.api_record(r)) for r in batch.condition)
             try:
                 async with refresh_on_error(partial(self.zones_named, zone.name)):
@@ -231,11 +231,11 @@ class CloudflareService:
             log.warning("writing the records of %s without tags: %s", ", ".join(names), refusal)
             await self.api.apply_batch(zone, operations.body())
 
-    async def _operations(
+    async def _build_operations(
         self, zone: Zone, batch: Batch
     ) -> tuple[batches.Operations, batches.Operations]:
         """Split ``batch`` into the operations to send in an earlier request, and all the others."""
-        early_ops, main = batches.Operations(), batches.Operations()
+        early_ops, main_ops = batches.Operations(), batches.Operations()
         edits: dict[str, list[RRsetEdit]] = {}
         for edit in batch.edits:
             if edit.key.rtype != "TXT":
@@ -243,20 +243,20 @@ class CloudflareService:
                 continue
             is_marker = edit.key.name == marker_name(zone.name) and bool(edit.values)
             needs_proxy_note = is_marker and await self._uses_proxy(zone, batch)
-            batches.replace_txt_records(edit, PROXY_COMMENT if needs_proxy_note else None, main)
+            batches.replace_txt_records(edit, PROXY_COMMENT if needs_proxy_note else None, main_ops)
         records: dict[str, list[Record]] = {name: [] for name in edits}
         for record in batch.contents.records:
             if record.name in records and record.rtype in MANAGED_RTYPES:
                 records[record.name].append(batches.api_record(record))
-        unknown = [n for n in edits if not records[n] and any(e.proxied is None for e in edits[n])]
-        if unknown and await self._uses_proxy(zone, batch):
-            blocker = _unknown_proxy_blocker(unknown[0])
+        names = [n for n in edits if not records[n] and any(e.proxied is None for e in edits[n])]
+        if names and await self._uses_proxy(zone, batch):
+            blocker = _unknown_proxy_blocker(names[0])
             raise WriteBlocked(blocker, f"nothing was written to {zone.name}: {blocker}")
         for name, name_edits in edits.items():
             batches.NameEdit(name_edits, records[name]).add_to(
-                early_ops, main, may_touch=bool(batch.condition)
+                early_ops, main_ops, may_touch=bool(batch.condition)
             )
-        return early_ops, main
+        return early_ops, main_ops
 
     async def _uses_proxy(self, zone: Zone, batch: Batch) -> bool:
         """Return whether the zone has a proxied record, or its ownership marker notes that it had
@@ -280,14 +280,14 @@ def _unknown_proxy_blocker(name: str) -> Blocker:
     )
 
 
-def _listing(records: Sequence[Record], calls: int) -> Listing:
+def _listing(records: Sequence[Record], call_count: int) -> ZoneListing:
     # One proxied record makes Cloudflare proxy all addresses of the name.
     proxied_names = frozenset(record.name for record in records if record.proxied)
     read_only_blocker = Blocker(
         "the record belongs to another Cloudflare product, such as a Worker, and is read-only",
         "remove the name from that product, or from dnslb",
     )
-    return Listing(
+    return ZoneListing(
         [batches.to_service_record(r, is_proxied=r.name in proxied_names) for r in records],
         blockers={
             record.name: read_only_blocker
@@ -295,7 +295,7 @@ def _listing(records: Sequence[Record], calls: int) -> Listing:
             if record.type in MANAGED_RTYPES and (record.meta or {}).get("read_only")
         },
         proxied=proxied_names,
-        calls=calls,
+        calls=call_count,
         allows_proxied_apex=True,
     )
 
@@ -308,13 +308,13 @@ class CloudflareProvider(HostedProvider, features.PermissionCheck, features.Name
     ) -> None:
         super().__init__(service, owner_id, RATE_LIMIT, ttl_min=batches.TTL_S_MIN, clock=clock)
         self.service = service
-        self._was_paused: dict[str, bool] = {}
+        self._paused_by_zone: dict[str, bool] = {}
         """For each zone with proxied names, whether its last read reported it as paused."""
 
     async def find_zone(self, name: str) -> str | None:
         if await super().find_zone(name) is None:
             return None
-        zones = await self.service.candidates(name)
+        zones = await self.service.candidate_zones(name)
         chosen_zone = await self._chooser.choose(name, zones, self.service.records_for_zone_choice)
         return chosen_zone[0].name
 
@@ -330,7 +330,7 @@ class CloudflareProvider(HostedProvider, features.PermissionCheck, features.Name
 
         For a proxied name, DNS queries would not reveal that the zone is inactive.
         """
-        self._chooser.note_managed(zone, names)
+        self._chooser.record_managed_names(zone, names)
         reading = await super().read(zone, names, scan=scan, configured=configured)
         api_zone = await self.service.zone(zone)
         try:
@@ -343,8 +343,8 @@ class CloudflareProvider(HostedProvider, features.PermissionCheck, features.Name
             # Do not fail the read: a failover may be waiting for these records.
             log.warning("could not check that the zone %s is still active: %s", zone, error)
         reading = replace(reading, is_proxy_paused=api_zone.paused)
-        if reading.proxied or zone in self._was_paused:
-            self._was_paused[zone] = api_zone.paused
+        if reading.proxied or zone in self._paused_by_zone:
+            self._paused_by_zone[zone] = api_zone.paused
         if api_zone.status == "active":
             return reading
         status_blocker = Blocker(
@@ -359,8 +359,8 @@ class CloudflareProvider(HostedProvider, features.PermissionCheck, features.Name
 
         That decides whether the operator must wait for a TTL before stopping the server.
         """
-        is_drain = any(change.cause == "operator" and change.withdrawn for change in plan.changes)
-        was_paused = self._was_paused.get(plan.zone)
+        is_drain = any(change.cause == "operator" and change.withdrawals for change in plan.changes)
+        was_paused = self._paused_by_zone.get(plan.zone)
         if is_drain and was_paused is not None and await self._is_paused(plan.zone) != was_paused:
             raise ProviderConflict(
                 f"the zone {plan.zone} was {'resumed' if was_paused else 'paused'} at Cloudflare "
@@ -372,7 +372,7 @@ class CloudflareProvider(HostedProvider, features.PermissionCheck, features.Name
         """Return whether the zone is paused now, or as last seen if Cloudflare does not respond."""
         cached_zone = await self.service.zone(zone)
         try:
-            with trio.move_on_after(SIDE_CHECK_S_MAX):
+            with trio.move_on_after(OPTIONAL_CHECK_S_MAX):
                 if (await self.service.api.zone(zone, cached_zone.id)).paused != cached_zone.paused:
                     cached_zone = await self.service.zone(zone, 0.0)
         except ProviderError as error:

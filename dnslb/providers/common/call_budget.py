@@ -49,16 +49,16 @@ def _allowed_share() -> float:
 
 
 class CallBudget:
-    """A sliding-window rate limiter for the service named ``service``."""
+    """A sliding-window rate limiter for the service named ``service_name``."""
 
-    def __init__(self, service: str, limit: RateLimit) -> None:
-        self._service = service
+    def __init__(self, service_name: str, limit: RateLimit) -> None:
+        self._service = service_name
         self._limit = limit
         # When the most recent calls began, oldest first.
         self._calls_mono: deque[float] = deque(maxlen=limit.calls)
         self._paused_until_mono = -math.inf
         # Each share has its own queue, so that a call overtakes those with a smaller share.
-        self._queues = {share: trio.Lock() for share in (_ROUTINE_SHARE, _URGENT_SHARE, 1.0)}
+        self._lock_by_share = {share: trio.Lock() for share in (_ROUTINE_SHARE, _URGENT_SHARE, 1.0)}
 
     async def spend(self) -> None:
         """Wait until one more call is allowed, and count that call.
@@ -68,7 +68,7 @@ class CallBudget:
         turn = CURRENT_TURN.get()
         while True:
             await turn.yield_to_failovers()
-            async with self._queues[_allowed_share()]:
+            async with self._lock_by_share[_allowed_share()]:
                 while not turn.must_yield:
                     if (wait_s := self._ready_mono(_allowed_share()) - mono_s()) <= 0:
                         self._calls_mono.append(mono_s())

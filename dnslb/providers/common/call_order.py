@@ -54,15 +54,15 @@ class JobQueue:
         """Wait until ``turn`` may run a job, and hold its slot for the ``with`` block."""
         start_event = self._waiters[turn.rank][turn] = trio.Event()
         try:
-            self._start_waiting()
+            self._start_waiting_jobs()
             await start_event.wait()
             turn.yield_until_mono = math.inf
             await turn.yield_to_failovers()
             yield
         finally:
             self._waiters[turn.rank].pop(turn, None)
-            self._stop(turn)
-            self._start_waiting()
+            self._free_slot(turn)
+            self._start_waiting_jobs()
 
     def is_waiting(self, turn: Turn) -> bool:
         return turn in self._waiters[turn.rank]
@@ -71,30 +71,30 @@ class JobQueue:
         """Change the rank of a turn, which may be idle, waiting or running."""
         if rank == turn.rank:
             return
-        start_event, was_running = self._waiters[turn.rank].pop(turn, None), self._stop(turn)
+        start_event, was_running = self._waiters[turn.rank].pop(turn, None), self._free_slot(turn)
         turn.rank = rank
         if start_event is not None:
             self._waiters[rank][turn] = start_event
         elif was_running:
-            self._run(turn)
-        self._start_waiting()
+            self._occupy_slot(turn)
+        self._start_waiting_jobs()
 
-    def _start_waiting(self) -> None:
+    def _start_waiting_jobs(self) -> None:
         for rank, waiters in self._waiters.items():
             running_jobs = self._failovers if rank is JobRank.FAILOVER else self._other_jobs
             limit = self._concurrency if rank is JobRank.FAILOVER else max(1, self._concurrency - 1)
             while waiters and len(running_jobs) < limit:
                 turn = next(iter(waiters))
                 waiters.pop(turn).set()
-                self._run(turn)
+                self._occupy_slot(turn)
 
-    def _run(self, turn: Turn) -> None:
+    def _occupy_slot(self, turn: Turn) -> None:
         (self._failovers if turn.is_failover else self._other_jobs).add(turn)
         if turn.is_failover:
             self.reserved_until_mono = mono_s() + YIELD_S_MAX
             self.paused_jobs.unpark_all()  # The failover itself may be among them.
 
-    def _stop(self, turn: Turn) -> bool:
+    def _free_slot(self, turn: Turn) -> bool:
         """Free the turn's slot, and return whether it had one."""
         was_running = turn in self._failovers or turn in self._other_jobs
         if self._failovers == {turn}:

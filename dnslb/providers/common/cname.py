@@ -23,9 +23,9 @@ def stored_target(text: str) -> str:
     return f"{text.lower().removesuffix('.')}."
 
 
-def cname_names(configured: Iterable[RRsetKey]) -> frozenset[str]:
+def cname_names(configured_keys: Iterable[RRsetKey]) -> frozenset[str]:
     """Return the names at which a load balancer publishes a CNAME."""
-    return frozenset(key.name for key in configured if key.rtype == CNAME)
+    return frozenset(key.name for key in configured_keys if key.rtype == CNAME)
 
 
 def cname_conflict(name: str, zone: str, rtypes: Iterable[str]) -> Blocker | None:
@@ -41,17 +41,17 @@ def cname_conflict(name: str, zone: str, rtypes: Iterable[str]) -> Blocker | Non
 
 def other_records_conflict(name: str, rtypes: Iterable[str]) -> Blocker | None:
     """Return why a CNAME cannot coexist with the records of ``rtypes`` at ``name``; else None."""
-    others = sorted(set(rtypes) - TYPES_ALLOWED_WITH_CNAME)
-    if not others:
+    clashes = sorted(set(rtypes) - TYPES_ALLOWED_WITH_CNAME)
+    if not clashes:
         return None
     fix = "delete those records, or use another name"
-    if set(others) <= set(ADDRESS_RTYPES):
+    if set(clashes) <= set(ADDRESS_RTYPES):
         fix = (
             "manually replace those records with a CNAME to one of the configured targets; "
             "dnslb never changes the record type of a name"
         )
     cause = (
-        f"{name} has {' and '.join(others)} records, and a CNAME cannot coexist with other records"
+        f"{name} has {' and '.join(clashes)} records, and a CNAME cannot coexist with other records"
     )
     return Blocker(cause, fix, is_conflict=True)
 
@@ -75,7 +75,7 @@ def with_cname_blockers(
     ``find_conflict``, or else an existing blocker of its CNAME or A records. Blockers of CNAMEs at
     other names are dropped, because dnslb does not manage those CNAMEs.
     """
-    result = {k: why for k, why in blockers.items() if k.rtype != CNAME and k.name not in names}
+    result = {k: entry for k, entry in blockers.items() if k.rtype != CNAME and k.name not in names}
     for name in names:
         key = RRsetKey(name, CNAME)
         if blocker := find_conflict(name) or blockers.get(key) or blockers.get(RRsetKey(name, "A")):

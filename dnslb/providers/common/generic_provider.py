@@ -35,7 +35,7 @@ from dnslb.model.dns.records import (
     ZoneReading,
 )
 from dnslb.model.election.lease import FencingToken, Takeover
-from dnslb.model.names import longest_zone
+from dnslb.model.names import most_specific_zone
 from dnslb.net.clock import Clock, mono_s
 from dnslb.ports import PreparedWrite
 from dnslb.providers import features
@@ -159,7 +159,7 @@ class AsyncCache(Generic[T_co]):
     def __init__(self, load: Callable[[], Awaitable[T_co]]) -> None:
         self._load = load
         self._entry: tuple[T_co, float] | None = None
-        self._failure: str | None = None
+        self._last_error: str | None = None
         self._load_count = 0
         self._lock = trio.Lock()
 
@@ -177,11 +177,11 @@ class AsyncCache(Generic[T_co]):
         async with self._lock:
             if self._entry is not None and requested_mono - self._entry[1] <= age_s_max:
                 return self._entry[0]
-            if self._load_count != load_count and self._failure is not None:
+            if self._load_count != load_count and self._last_error is not None:
                 # Another task's load failed while this task waited. Raise the same error instead of
                 # retrying at once.
-                raise ProviderTemporary(self._failure)
-            began_mono, self._failure = mono_s(), None
+                raise ProviderTemporary(self._last_error)
+            start_mono, self._last_error = mono_s(), None
             # A failover may be waiting for the lock, so the load must not give way to it.
             reset_token = CURRENT_TURN.set(
                 CURRENT_TURN.get() if CURRENT_TURN.get().is_failover else NO_TURN
@@ -189,12 +189,12 @@ class AsyncCache(Generic[T_co]):
             try:
                 value = await (load or self._load)()
             except ProviderError as error:
-                self._failure = str(error)
+                self._last_error = str(error)
                 raise
             finally:
                 CURRENT_TURN.reset(reset_token)
                 self._load_count += 1
-            self._entry = value, began_mono
+            self._entry = value, start_mono
             return value
 
 
@@ -244,7 +244,7 @@ class PlanWrite:
         self.promised = WriteReceipt(tuple(rrset for rrset in new_rrsets if rrset is not None))
         self._plan = plan
         self._keeps_ttls = keeps_ttls
-        plan.check(self.names)
+        plan.validate(self.names)
 
     def subset(self, keys: Collection[RRsetKey]) -> PlanWrite:
         """Return the write of only the changes of ``keys``."""
@@ -291,7 +291,7 @@ class MarkerWrite:
         marker.check_can_acquire(self.zone, old_token, self.token, self.takeover, self.listed_names)
         if old_token == self.token and len(snapshot.marker_texts) == 1:
             return ()
-        return (snapshot.edit(snapshot.marker, MARKER_TTL_S, (self._text,)),)
+        return (snapshot.make_edit(snapshot.marker, MARKER_TTL_S, (self._text,)),)
 
     def confirm(self, snapshot: ZoneSnapshot) -> WriteReceipt:
         marker.check_can_write(self.zone, snapshot.token, self.token)
@@ -319,7 +319,7 @@ class MarkerRemoval:
             return ()
         if self._expected_token is not None:
             marker.check_can_reset(self.zone, snapshot.token, self._expected_token)
-        return (snapshot.edit(snapshot.marker, MARKER_TTL_S, ()),)
+        return (snapshot.make_edit(snapshot.marker, MARKER_TTL_S, ()),)
 
     def confirm(self, snapshot: ZoneSnapshot) -> WriteReceipt:
         if snapshot.marker_texts:
@@ -342,8 +342,8 @@ class PendingEdits(NamedTuple):
 
 def _may_empty_zone(pending_edits: PendingEdits) -> bool:
     """Return whether the edits may leave the zone without any record."""
-    removed_count = sum(len(edit.present) for edit in pending_edits.edits if not edit.values)
-    return removed_count >= pending_edits.snapshot.contents.total > 0
+    removed_count = sum(len(edit.old_rrs) for edit in pending_edits.edits if not edit.values)
+    return removed_count >= pending_edits.snapshot.contents.record_count > 0
 
 
 def _edited_attributes(
@@ -388,7 +388,7 @@ class ZoneSession:
 
     async def read(self, zone: str, names: frozenset[str]) -> ZoneSnapshot:
         contents = await self._session.read(zone, names_to_read(zone, names))
-        self._reject_unexpected_empty_zone(zone, contents.total)
+        self._reject_unexpected_empty_zone(zone, contents.record_count)
         return ZoneSnapshot(self._service.name, zone, names, contents)
 
     async def try_withdrawals(self, snapshot: ZoneSnapshot) -> Mapping[RRsetKey, Blocker]:
@@ -423,8 +423,8 @@ class ZoneSession:
         except PartlyWritten as error:
             written_edits = [edit for edit in pending.edits if edit.key not in error.rrset_errors]
             if written_edits and isinstance(write, PlanWrite):
-                part = write.subset({edit.key for edit in written_edits})
-                error.receipt = await self._confirm(part, pending._replace(edits=written_edits))
+                subset = write.subset({edit.key for edit in written_edits})
+                error.receipt = await self._confirm(subset, pending._replace(edits=written_edits))
             raise
         return await self._confirm(write, pending)
 
@@ -498,8 +498,8 @@ class ServiceProvider(features.OwnershipMarkers):
 
     async def find_zone(self, name: str) -> str | None:
         zones = self._service.zones
-        zone = longest_zone(name, await zones.get(ZONE_HIT_AGE_S_MAX))
-        return zone or longest_zone(name, await zones.get(ZONE_MISS_AGE_S_MAX))
+        zone = most_specific_zone(name, await zones.get(ZONE_HIT_AGE_S_MAX))
+        return zone or most_specific_zone(name, await zones.get(ZONE_MISS_AGE_S_MAX))
 
     async def read_snapshot(self, zone: str, names: Collection[str]) -> ZoneSnapshot:
         """Read the records at ``names`` and the ownership marker in a new session."""
@@ -540,9 +540,7 @@ class ServiceProvider(features.OwnershipMarkers):
             names=names,
             rrsets={key: rrset for key, rrset in snapshot.rrsets.items() if key.name in names},
             cnames={name: target for name, target in snapshot.cnames.items() if name in names},
-            wildcards={
-                name: one for name, one in snapshot.contents.wildcards.items() if name in names
-            },
+            wildcards={name: w for name, w in snapshot.contents.wildcards.items() if name in names},
             proxied=snapshot.contents.proxied & names,
             attributes=snapshot.attributes(key for key in snapshot.rrsets if key.name in names),
             shows_marker=self.fence is not None,
@@ -554,8 +552,8 @@ class ServiceProvider(features.OwnershipMarkers):
 
     async def prepare(self, plan: Plan, token: FencingToken) -> PreparedWrite:
         """Read the zone, check its records and marker against ``plan``, and prepare the write."""
-        held = None if self.fence is None else token
-        return await self.prepare_write(PlanWrite(plan, held, keeps_ttls=self._service.keeps_ttls))
+        fence = None if self.fence is None else token
+        return await self.prepare_write(PlanWrite(plan, fence, keeps_ttls=self._service.keeps_ttls))
 
     async def prepare_write(self, write: ZoneWrite) -> PreparedWrite:
         session = self.open_session(write.purpose)

@@ -40,13 +40,13 @@ def validate_api_url(setting: str, text: str, example: str) -> str:
     Raises `ConfigError` if the URL is malformed, contains credentials, or uses plain HTTP for a
     host other than loopback.
     """
-    expected = ConfigError(f"{setting}: expected a URL like {example}")
+    format_error = ConfigError(f"{setting}: expected a URL like {example}")
     try:
         url = httpx.URL(text)
     except httpx.InvalidURL as error:
-        raise expected from error
+        raise format_error from error
     if url.scheme not in ("https", "http") or not url.host or url.query or url.fragment:
-        raise expected
+        raise format_error
     if url.userinfo:
         raise ConfigError(
             f"{setting}: the URL must not contain credentials; put them in the provider's "
@@ -179,7 +179,7 @@ class HttpApi:
 
     The API must leave everything unchanged when it returns a 4xx status.
 
-    - ``service``: the service's name, for error messages.
+    - ``service_name``: the service's name, for error messages.
     - ``url``: the base URL, as returned by `validate_api_url`.
     - ``credentials``: returns the authentication headers, or signs; called for each request.
     - ``renew``: reloads the credentials after they were rejected. It runs in a thread.
@@ -193,7 +193,7 @@ class HttpApi:
 
     def __init__(
         self,
-        service: str,
+        service_name: str,
         url: str,
         credentials: Callable[[], Mapping[str, str]] | RequestSigner,
         *,
@@ -209,7 +209,7 @@ class HttpApi:
         tls: TlsFiles | None = None,
         clock: Clock | None = None,
     ) -> None:
-        self._description = f"{service} at {url}"
+        self._description = f"{service_name} at {url}"
         self._url = url
         self._credentials = credentials
         self._media_type = media_type
@@ -262,7 +262,7 @@ class HttpApi:
             response = await self._send(method, url, action, body, auth)
             if 200 <= response.status < 300:
                 return response.body
-            diagnosis = self._diagnosis(response, {**self._advice, **advice})
+            diagnosis = self._build_diagnosis(response, {**self._advice, **advice})
             if diagnosis.kind == "denied" and may_renew:
                 may_renew = False
                 if await self._renew_secrets(method, url, body, auth):
@@ -275,9 +275,9 @@ class HttpApi:
             error = self._status_error(response, diagnosis, action, auth, is_write=body is not None)
             raise error from ErrorStatus(response.status, diagnosis)
 
-    def invalid_response(self, action: str, why: object, *, writes: bool = False) -> ProviderError:
+    def invalid_response(self, action: str, err: object, *, writes: bool = False) -> ProviderError:
         """Return the error to raise for a 2xx response whose body cannot be used."""
-        message = f"{self._description} returned an invalid response while {action}: {why}"
+        message = f"{self._description} returned an invalid response while {action}: {err}"
         if writes:
             return OutcomeUnknown(
                 f"{message}; the outcome is unknown, so the zone will be read again"
@@ -360,40 +360,40 @@ class HttpApi:
             )
         return self._client
 
-    def _diagnosis(self, response: ClientResponse, advice: Mapping[int, str]) -> Diagnosis:
+    def _build_diagnosis(self, response: ClientResponse, advice: Mapping[int, str]) -> Diagnosis:
         """Combine the service's own diagnosis with what the HTTP status means everywhere."""
-        found = self._diagnose(response)
-        if found.kind is None and response.status == 429:
-            found = found._replace(kind="throttled")
-        elif found.kind is None and response.status in DENIED_STATUSES:
-            found = found._replace(kind="denied")
-        if found.kind == "conflict":
-            return found  # The advice for its status, such as a wrong URL for 404, does not apply.
-        return found._replace(advice=found.advice or advice.get(response.status, ""))
+        result = self._diagnose(response)
+        if result.kind is None and response.status == 429:
+            result = result._replace(kind="throttled")
+        elif result.kind is None and response.status in DENIED_STATUSES:
+            result = result._replace(kind="denied")
+        if result.kind == "conflict":
+            return result  # The advice for its status, such as a wrong URL for 404, does not apply.
+        return result._replace(advice=result.advice or advice.get(response.status, ""))
 
     def _status_error(
         self,
         response: ClientResponse,
-        found: Diagnosis,
+        cause: Diagnosis,
         action: str,
         auth: Authorization,
         *,
         is_write: bool,
     ) -> ProviderError:
         message = f"{self._description} returned HTTP {response.status} while {action}"
-        length_max = DETAIL_LENGTH_MAX if found.detail else ERROR_LENGTH_MAX
+        length_max = DETAIL_LENGTH_MAX if cause.detail else ERROR_LENGTH_MAX
         # Redact before truncating: a secret that is cut in half would no longer be recognized.
-        text = Scrubber(auth.redactions)(found.detail or response.body.decode(errors="replace"))
-        if not found.detail and text.lstrip()[:14].lower().startswith(("<!doctype html", "<html")):
+        text = Scrubber(auth.redactions)(cause.detail or response.body.decode(errors="replace"))
+        if not cause.detail and text.lstrip()[:14].lower().startswith(("<!doctype html", "<html")):
             message += " (the response is an HTML page, not an API response)"
-        elif not (found.advice and _repeats_status(text, response.status)):
+        elif not (cause.advice and _repeats_status(text, response.status)):
             excerpt = " ".join(escape_unprintable(text[: 4 * length_max]).split())[:length_max]
             message += f" ({excerpt})" if excerpt else ""
-        if found.advice:
-            message += f"; {found.advice}"
-        if found.kind == "throttled":
+        if cause.advice:
+            message += f"; {cause.advice}"
+        if cause.kind == "throttled":
             return ProviderTemporary(f"{message}; will retry", _retry_after_s(response))
-        if found.kind == "conflict":
+        if cause.kind == "conflict":
             return ProviderConflict(
                 f"{message}; nothing was written, and the zone will be read again"
             )
@@ -436,10 +436,10 @@ class JsonApi(HttpApi):
         """Send a request that changes data, with ``body`` as JSON; see `HttpApi.call`."""
         return await self.call(method, path, action, msgspec.json.encode(body), advice=advice)
 
-    def decode(self, body: bytes, action: str, kind: type[T], *, is_write: bool = False) -> T:
-        """Decode the JSON ``body`` of a response as ``kind``, or raise `ProviderError`."""
+    def decode(self, body: bytes, action: str, schema: type[T], *, is_write: bool = False) -> T:
+        """Decode the JSON ``body`` of a response as ``schema``, or raise `ProviderError`."""
         try:
-            return msgspec.json.decode(body, type=kind)
+            return msgspec.json.decode(body, type=schema)
         except msgspec.ValidationError as error:
             raise self.invalid_response(action, error, writes=is_write) from error
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:

@@ -41,16 +41,16 @@ class HttpDumpFormatter:
         self._hide_body = hide_body
 
     def request(self, method: str, url: str, headers: Mapping[str, str], body: bytes) -> str:
-        return self._format(f"> {method} {url}", headers, body)
+        return self._format_message(f"> {method} {url}", headers, body)
 
     def response(self, status: int, headers: Mapping[str, str], body: bytes) -> str:
-        return self._format(f"< {status}", headers, body)
+        return self._format_message(f"< {status}", headers, body)
 
     def redact(self, text: str) -> str:
         """Return ``text`` with all secrets redacted."""
         return self._scrub(text)
 
-    def _format(self, start_line: str, headers: Mapping[str, str], body: bytes) -> str:
+    def _format_message(self, start_line: str, headers: Mapping[str, str], body: bytes) -> str:
         mark = start_line[0]
         lines = [start_line]
         lines += [

@@ -20,11 +20,11 @@ from dnslb.model.sanitize_text import truncate
 TEXT_BYTES_MAX = 255
 """The maximum length of one string in a TXT record (RFC 1035 3.3)."""
 # Numbers in a marker have at most 18 digits, so that other programs can parse them as int64.
-_NUMBER = "(0|[1-9][0-9]{0,17})"
-_TOKEN = re.compile(
-    rf"dnslb owner=([A-Za-z0-9._~%-]+) epoch={_NUMBER} term={_NUMBER} nonce=([A-Za-z0-9._~%-]+)"
+_UINT_RE = "(0|[1-9][0-9]{0,17})"
+_MARKER_PATTERN = re.compile(
+    rf"dnslb owner=([A-Za-z0-9._~%-]+) epoch={_UINT_RE} term={_UINT_RE} nonce=([A-Za-z0-9._~%-]+)"
 )
-_NAMES = "~names~"
+_NAMES_SEPARATOR = "~names~"
 _APEX = "@"
 SINGLETON_TERM = 0
 _RESET_ADVICE = (
@@ -50,14 +50,14 @@ def format_marker(token: FencingToken, zone: str = "", names: Iterable[str] = ()
             f"the ownership marker for owner id {token.owner_id!r} would be {len(text)} "
             f"characters long (TXT limit: {TEXT_BYTES_MAX}); choose a shorter owner-id"
         )
-    if not _TOKEN.fullmatch(text):
+    if not _MARKER_PATTERN.fullmatch(text):
         raise InvalidValue("cannot build an ownership marker: the owner id or nonce is empty")
-    separator = _NAMES
+    separator = _NAMES_SEPARATOR
     for name in names:
-        more = separator + quote(_APEX if name == zone else name.removesuffix(f".{zone}"), safe="")
-        if len(text) + len(more) > TEXT_BYTES_MAX:
+        entry = separator + quote(_APEX if name == zone else name.removesuffix(f".{zone}"), safe="")
+        if len(text) + len(entry) > TEXT_BYTES_MAX:
             break
-        text, separator = text + more, "~"
+        text, separator = text + entry, "~"
     return text
 
 
@@ -66,10 +66,10 @@ def parse_marker(text: str) -> FencingToken:
 
     Raises `InvalidValue` for any text that `format_marker` would not produce.
     """
-    match = _TOKEN.fullmatch(text)
+    match = _MARKER_PATTERN.fullmatch(text)
     if match is not None:
         owner, epoch, term, nonce = match.groups()
-        nonce, separator, name_list = nonce.partition(_NAMES)
+        nonce, separator, name_list = nonce.partition(_NAMES_SEPARATOR)
         token = FencingToken(unquote(owner), int(epoch), int(term), unquote(nonce))
         # Accept only the canonical spelling, so that comparing texts and comparing tokens agree.
         if nonce and format_marker(token) + separator + name_list == text:
@@ -84,9 +84,9 @@ def listed_names(zone: str, texts: Iterable[str]) -> tuple[str, ...]:
     """Return the managed names that are listed in the ownership marker ``texts`` of ``zone``."""
     names = []
     for text in texts:
-        for one in filter(None, text.partition(_NAMES)[2].split("~")):
+        for name in filter(None, text.partition(_NAMES_SEPARATOR)[2].split("~")):
             with suppress(InvalidValue):
-                names.append(zone if unquote(one) == _APEX else to_name(f"{unquote(one)}.{zone}"))
+                names.append(zone if unquote(name) == _APEX else to_name(f"{unquote(name)}.{zone}"))
     return tuple(names)
 
 
@@ -137,30 +137,30 @@ def newest_token_or_none(zone: str, texts: Iterable[str]) -> FencingToken | None
     return None
 
 
-def check_can_write(zone: str, stored: FencingToken | None, token: FencingToken) -> None:
-    """Raise unless the zone's ownership marker (``stored``) contains exactly our ``token``.
+def check_can_write(zone: str, marker: FencingToken | None, token: FencingToken) -> None:
+    """Raise unless the zone's ownership marker (``marker``) contains exactly our ``token``.
 
     Raises `ProviderRefusal` if the marker has another owner id, `FenceLost` if a newer writer with
     our owner id holds it, and `MarkerChanged` for any other difference. In that last case
     `check_can_acquire` decides whether the marker may be acquired again.
     """
-    if stored == token:
+    if marker == token:
         return
-    if stored is None:
+    if marker is None:
         raise MarkerChanged(
             f"the ownership marker of {zone} is missing (it was deleted, or the zone was "
             "replaced); dnslb will recreate it before the next update"
         )
-    _check_owner(zone, stored, token, old_owner=None)
-    if (stored.epoch, stored.term) > (token.epoch, token.term):
+    _check_owner(zone, marker, token, old_owner=None)
+    if (marker.epoch, marker.term) > (token.epoch, token.term):
         raise FenceLost(
             f"the ownership marker of {zone} is held by a newer instance with owner id "
-            f"{stored.owner_id!r} ({_describe_terms(stored, token)}), so this instance has stopped "
+            f"{marker.owner_id!r} ({_describe_terms(marker, token)}), so this instance has stopped "
             "writing"
         )
     raise MarkerChanged(
         f"the ownership marker of {zone} was written by another dnslb process with owner id "
-        f"{stored.owner_id!r} ({_describe_terms(stored, token)}); this instance will try to "
+        f"{marker.owner_id!r} ({_describe_terms(marker, token)}); this instance will try to "
         "reacquire the marker before its next update, and will stop writing if the other "
         "process is newer"
     )
@@ -223,16 +223,16 @@ def _describe_terms(zone_token: FencingToken, token: FencingToken) -> str:
     return "same epoch and term as ours"
 
 
-def check_can_reset(zone: str, held: FencingToken | None, expected: FencingToken | None) -> None:
-    """Raise `ProviderConflict` if the marker to remove (``held``) is not the expected one.
+def check_can_reset(zone: str, marker: FencingToken | None, old_token: FencingToken | None) -> None:
+    """Raise `ProviderConflict` if the marker to remove (``marker``) is not the expected one.
 
-    ``expected`` is the token that the caller expects; None allows removing any marker.
+    ``old_token`` is the token that the caller expects; None allows removing any marker.
     """
-    if expected is not None and held is not None and held != expected:
+    if old_token is not None and marker is not None and marker != old_token:
         raise ProviderConflict(
             f"the ownership marker of {zone} was not removed, because it has changed since it "
-            f"was read (it now has owner id {held.owner_id!r}, epoch {held.epoch}, term "
-            f"{held.term})"
+            f"was read (it now has owner id {marker.owner_id!r}, epoch {marker.epoch}, term "
+            f"{marker.term})"
         )
 
 

@@ -20,7 +20,7 @@ _PLACEHOLDER_VALUES = {
     "CNAME": ("a.dnslb.example.", "b.dnslb.example."),
 }
 """The new values in a simulated failover; reserved for documentation (RFC 5737, 3849 and 2606)."""
-_REASON = "readiness check"
+_CHANGE_REASON = "readiness check"
 
 
 def trial_withdrawal(rrset: RRset) -> Change:
@@ -28,19 +28,19 @@ def trial_withdrawal(rrset: RRset) -> Change:
 
     If the RRset has only one address or CNAME target, the change replaces that value instead.
     """
-    others = (value for value in _PLACEHOLDER_VALUES[rrset.key.rtype] if value not in rrset.values)
-    values = rrset.values[1:] or (next(others),)
-    return Change(rrset.key, rrset, replace(rrset, values=values), _REASON, "health")
+    fillers = (value for value in _PLACEHOLDER_VALUES[rrset.key.rtype] if value not in rrset.values)
+    values = rrset.values[1:] or (next(fillers),)
+    return Change(rrset.key, rrset, replace(rrset, values=values), _CHANGE_REASON, "health")
 
 
-def refused_changes(
-    changes: Iterable[Change], plan: Callable[[Change], object]
+def find_blockers(
+    changes: Iterable[Change], plan_change: Callable[[Change], object]
 ) -> dict[RRsetKey, Blocker]:
-    """Pass each change to ``plan`` separately, and return a blocker for each refused change."""
+    """Pass each change to ``plan_change`` separately, and return a blocker for each refused change."""
     blockers = {}
     for change in changes:
         try:
-            plan(change)
+            plan_change(change)
         except ProviderRefusal as refusal:
             blockers[change.key] = blocker_of(refusal)
     return blockers

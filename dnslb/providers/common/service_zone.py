@@ -25,7 +25,7 @@ from dnslb.providers.common.cname import (
     other_records_conflict,
     stored_target,
 )
-from dnslb.providers.common.readiness_trial import block_names, refused_changes, trial_withdrawal
+from dnslb.providers.common.readiness_trial import block_names, find_blockers, trial_withdrawal
 
 VALUE_EXCERPT_MAX = 60
 _ALIASES = frozenset({"ALIAS", "LUA", "PROCEED", "PROCEED_MUC", "URLFWD"})
@@ -54,13 +54,13 @@ class ZoneContents:
 
     records: Sequence[ServiceRecord]
     """All records at the requested names."""
-    total: int
+    record_count: int
     """The number of records in the whole zone, or a lower bound of at least 1."""
     refused: Mapping[str, Blocker] = field(default_factory=dict)
     """Names that cannot be written for a service-specific reason."""
-    basis: object = field(default=None, compare=False, repr=False)
+    service_data: object = field(default=None, compare=False, repr=False)
     """Opaque service-specific data from this read, passed back to the service with a change."""
-    unready: Blocker | None = None
+    blocker: Blocker | None = None
     """A reason why failover would not work anywhere in this zone, or None.
 
     Writes are still attempted, because they do no harm.
@@ -77,13 +77,13 @@ class ZoneContents:
 
 @dataclass(frozen=True, slots=True)
 class RRsetEdit:
-    """A change to one RRset: replace its ``present`` records with ``values``.
+    """A change to one RRset: replace its ``old_rrs`` records with ``values``.
 
     If ``values`` is empty, the RRset is deleted.
     """
 
     key: RRsetKey
-    present: tuple[ServiceRecord, ...]
+    old_rrs: tuple[ServiceRecord, ...]
     ttl: int
     values: tuple[str, ...]
     proxied: bool | None = None
@@ -101,11 +101,11 @@ def names_to_read(zone: str, names: Iterable[str]) -> frozenset[str]:
 class ZoneSnapshot:
     """A parsed snapshot of the relevant part of a zone: the records at ``names`` and the marker.
 
-    ``service`` is the service's name, for messages.
+    ``service_name`` is the service's name, for messages.
     """
 
     def __init__(
-        self, service: str, zone: str, names: frozenset[str], contents: ZoneContents
+        self, service_name: str, zone: str, names: frozenset[str], contents: ZoneContents
     ) -> None:
         self.zone = zone
         self.names = names
@@ -117,16 +117,16 @@ class ZoneSnapshot:
         self.cnames: dict[str, str] = {}
         # The record types that exist at each of ``names`` that has any.
         self.rtypes: dict[str, set[str]] = {}
-        self._service = service
+        self._service = service_name
         self._records: dict[RRsetKey, list[ServiceRecord]] = {}
         for record in contents.records:
-            self._add(record)
-        self.refused |= {name: why for name, why in contents.refused.items() if name in names}
+            self._add_record(record)
+        self.refused |= {name: reason for name, reason in contents.refused.items() if name in names}
         self.rrsets = {key: _rrset(key, self._records[key]) for key in sorted(self._records)}
         marker_rrset = self.rrsets.pop(self.marker, None)
         self.marker_texts = () if marker_rrset is None else marker_rrset.values
 
-    def _add(self, record: ServiceRecord) -> None:
+    def _add_record(self, record: ServiceRecord) -> None:
         name, rtype = key = RRsetKey(record.name, record.rtype)
         if key == self.marker:
             self._store_record(record, _strip_quotes(record.value))
@@ -209,7 +209,7 @@ class ZoneSnapshot:
 
     # ---------------------------------------------------------------------- before and after
 
-    def edit(self, key: RRsetKey, ttl: int, values: Iterable[str]) -> RRsetEdit:
+    def make_edit(self, key: RRsetKey, ttl: int, values: Iterable[str]) -> RRsetEdit:
         return RRsetEdit(key, tuple(self._records.get(key, ())), ttl, tuple(values))
 
     def edits(self, changes: Iterable[Change]) -> list[RRsetEdit]:
@@ -221,9 +221,9 @@ class ZoneSnapshot:
         edits, changes = [], list(changes)
         self._check_proxied(changes)
         for change in changes:
-            name, after = change.key.name, change.after
+            name, target = change.key.name, change.after
             is_cname = change.key.rtype == CNAME
-            if is_cname and after is not None and (conflict := self.cname_conflict(name)):
+            if is_cname and target is not None and (conflict := self.cname_conflict(name)):
                 raise conflict_error(conflict, self.zone)
             if (blocker := self.refused.get(name)) is not None:
                 raise WriteBlocked(blocker, f"nothing was written to {self.zone}: {blocker}")
@@ -232,12 +232,12 @@ class ZoneSnapshot:
                     f"{change.key} in {self.zone} has changed since it was read, so nothing "
                     "was written"
                 )
-            if after is not None and not is_cname and name in self.cnames:
+            if target is not None and not is_cname and name in self.cnames:
                 raise ProviderConflict(
                     f"{name} in {self.zone} has become a CNAME since it was read, so nothing was "
                     "written"
                 )
-            edit = self.edit(change.key, *((after.ttl, after.values) if after else (0, ())))
+            edit = self.make_edit(change.key, *((target.ttl, target.values) if target else (0, ())))
             is_proxied = name in self.contents.proxied or change.proxied
             edits.append(replace(edit, proxied=is_proxied, attributes=change.attributes))
         return edits
@@ -270,13 +270,13 @@ class ZoneSnapshot:
 
     def blockers(self, names: Collection[str]) -> dict[RRsetKey, Blocker]:
         """Return the RRsets at ``names`` that could not fail over, each with the reason."""
-        zone_blocker = self.contents.unready
+        zone_blocker = self.contents.blocker
         zone_blockers = {} if zone_blocker is None else block_names(names, zone_blocker)
         for name, blocker in self.refused.items():
             if name in names:  # Report a blocked name even if it has no addresses yet.
                 zone_blockers |= block_names([name], blocker)
         trials = self.trial_withdrawals(names)
-        return zone_blockers | refused_changes(trials, lambda change: self.edits([change]))
+        return zone_blockers | find_blockers(trials, lambda change: self.edits([change]))
 
     def confirm_changes(self, changes: Sequence[Change], *, keeps_ttls: bool) -> WriteReceipt:
         """Return the receipt for ``changes`` if this snapshot, read after the write, shows them.

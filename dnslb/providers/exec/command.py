@@ -10,7 +10,7 @@ import trio
 
 from dnslb.errors import ProviderError, ProviderRefusal
 from dnslb.model.sanitize_text import MESSAGE_LENGTH_MAX, bounded_message
-from dnslb.net.system.programs import why_not_executable
+from dnslb.net.system.programs import not_executable_reason
 from dnslb.net.system.subprocesses import (
     STDERR_BYTES_MAX,
     CapturedOutput,
@@ -26,23 +26,23 @@ OUTPUT_BYTES_MAX = 4 << 20
 class DnsCommand:
     """The command line of ``exec-command``.
 
-    ``variables`` are the names of the environment variables to pass on, besides the minimal ones.
-    ``secrets`` returns the current texts that must not appear in an error.
+    ``env_variables`` are the names of the environment variables to pass on, besides the minimal
+    ones. ``get_secrets`` returns the current texts that must not appear in an error.
     """
 
     def __init__(
         self,
         command: str,
-        variables: Collection[str] = (),
-        secrets: Callable[[], Iterable[str]] = tuple,
+        env_variables: Collection[str] = (),
+        get_secrets: Callable[[], Iterable[str]] = tuple,
     ) -> None:
         self._argv = shlex.split(command)
-        self._env_variables = variables
-        self._secrets = secrets
+        self._env_variables = env_variables
+        self._get_secrets = get_secrets
 
     def scrub(self, text: str, *, is_cut: bool = False) -> str:
         """Return ``text`` without secrets; see `Scrubber`."""
-        return Scrubber(self._secrets())(text, is_cut=is_cut)
+        return Scrubber(self._get_secrets())(text, is_cut=is_cut)
 
     async def run(self, arguments: Sequence[str]) -> CapturedOutput:
         """Run the command with ``arguments``. Cancelling the call kills its process group.
@@ -67,7 +67,7 @@ class DnsCommand:
             )
         except OSError as error:
             reason = await trio.to_thread.run_sync(
-                why_not_executable, argv[0], abandon_on_cancel=True
+                not_executable_reason, argv[0], abandon_on_cancel=True
             )
             reason = reason or f"{argv[0]!r} cannot be run: {error.strerror or error}"
             raise ProviderRefusal(self.scrub(f"exec-command {reason}")) from error
@@ -80,22 +80,22 @@ class DnsCommand:
             outcome = (
                 f"exited with 0, but a child process kept its output open for {CALL_S_MAX:g} s"
             )
-        elif ended.code is None:
+        elif ended.exit_code is None:
             outcome = f"did not finish within {CALL_S_MAX:g} s"
-        elif ended.code < 0:
-            outcome = f"was killed by signal {-ended.code}"
+        elif ended.exit_code < 0:
+            outcome = f"was killed by signal {-ended.exit_code}"
         else:
-            outcome = f"exited with {ended.code}"
+            outcome = f"exited with {ended.exit_code}"
         return kind(f"exec-command '{call}' {outcome}{self.quote_output(ended)}")
 
     def quote_output(self, output: CapturedOutput) -> str:
         """Return ": " and the end of both output streams, without secrets; "" if they are empty."""
         # Output that was cut off at the limit may end in the middle of a secret.
         stdout = b"" if len(output.stdout) > OUTPUT_BYTES_MAX else output.stdout[-STDERR_BYTES_MAX:]
-        texts = (self._decode(output.stderr), self._decode(stdout))
+        texts = (self._decode_and_scrub(output.stderr), self._decode_and_scrub(stdout))
         tails = [bounded_message(text.rstrip()[-MESSAGE_LENGTH_MAX:]) for text in texts]
         return f": {'; '.join(filter(None, tails))}" if any(tails) else ""
 
-    def _decode(self, tail: bytes) -> str:
+    def _decode_and_scrub(self, tail: bytes) -> str:
         # Scrub before shortening, which could leave a part of a secret unrecognized.
         return self.scrub(tail.decode(errors="replace"), is_cut=len(tail) == STDERR_BYTES_MAX)

@@ -16,7 +16,7 @@ from dnslb.model.names import is_within
 from dnslb.model.sanitize_text import bounded_message
 from dnslb.providers.common.service_zone import ServiceRecord
 
-_LINE = re.compile(r"(\S+)\s+([0-9]{1,10})\s+(?:IN\s+)?+([A-Z][A-Z0-9-]*)\s+(.+)")
+_RECORD_LINE_PATTERN = re.compile(r"(\S+)\s+([0-9]{1,10})\s+(?:IN\s+)?+([A-Z][A-Z0-9-]*)\s+(.+)")
 
 
 def parse_records(output: bytes, zone: str, scrub: Callable[[str], str]) -> list[ServiceRecord]:
@@ -35,7 +35,7 @@ def parse_records(output: bytes, zone: str, scrub: Callable[[str], str]) -> list
     return records
 
 
-def without_records(output: bytes, zone: str) -> bytes:
+def non_record_lines(output: bytes, zone: str) -> bytes:
     """Return the lines of ``output`` that are not records of ``zone``, such as an error message."""
     other_lines = []
     for line in output.split(b"\n"):
@@ -47,7 +47,7 @@ def without_records(output: bytes, zone: str) -> bytes:
 
 
 def _parse_line(line: str, zone: str) -> ServiceRecord:
-    if (match := _LINE.fullmatch(line)) is None:
+    if (match := _RECORD_LINE_PATTERN.fullmatch(line)) is None:
         raise InvalidValue("expected NAME TTL TYPE VALUE")
     name, rtype, value = match[1].lower().removesuffix("."), match[3], match[4]
     if not is_within(name, zone):

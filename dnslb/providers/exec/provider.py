@@ -28,7 +28,7 @@ from dnslb.providers.common.call_order import CURRENT_TURN
 from dnslb.providers.common.generic_provider import AsyncCache, ServiceProvider
 from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord, ZoneContents, ZoneSnapshot
 from dnslb.providers.exec.command import CALL_S_MAX, OUTPUT_BYTES_MAX, DnsCommand
-from dnslb.providers.exec.output import parse_records, without_records
+from dnslb.providers.exec.output import non_record_lines, parse_records
 
 BATCH_SIZE_MAX = 10
 """The maximum number of changes per write. Each is one call, and all share the write timeout."""
@@ -53,7 +53,7 @@ class ExecProvider(ServiceProvider):
         capabilities = Capabilities(
             batch_max=BATCH_SIZE_MAX, zones_at_once=PARALLEL_MAX, write_s_max=CALL_S_MAX
         )
-        service = ExecService(command, zones, ownership=ownership)
+        service = ExecService(command, zones, uses_marker=ownership)
         super().__init__(service, owner_id, capabilities, ownership=ownership, clock=clock)
 
 
@@ -64,18 +64,18 @@ class ExecService:
     compares = False
     keeps_ttls = False
 
-    def __init__(self, command: DnsCommand, zones: Collection[str], *, ownership: bool) -> None:
+    def __init__(self, command: DnsCommand, zones: Collection[str], *, uses_marker: bool) -> None:
         async def configured_zones() -> Collection[str]:
             await trio.lowlevel.checkpoint()
             return zones
 
         self.zones = AsyncCache(configured_zones)
-        self._session = partial(
-            ExecSession, command, zones, ownership, trio.Semaphore(PARALLEL_MAX)
+        self._make_session = partial(
+            ExecSession, command, zones, uses_marker, trio.Semaphore(PARALLEL_MAX)
         )
 
     def session(self, purpose: str = "") -> ExecSession:
-        return self._session()
+        return self._make_session()
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,33 +85,33 @@ class ExecSession:
     command: DnsCommand
     zones: Collection[str]
     uses_marker: bool
-    slots: trio.Semaphore
+    command_slots: trio.Semaphore
     accepted_edits: list[tuple[RRsetEdit, str]] = field(default_factory=list)
     """Each edit whose ``set`` exited with 0, and the quote of its output."""
 
     async def read(self, zone: str, names: Collection[str]) -> ZoneContents:
         if zone not in self.zones:
             raise ProviderRefusal(f"{zone} is not listed in exec-zones")
-        plain = set(names) - {marker_name(zone)}
-        query_names = plain.union(*(wildcards_above(name, zone) for name in plain))
+        hosts = set(names) - {marker_name(zone)}
+        query_names = hosts.union(*(wildcards_above(name, zone) for name in hosts))
         if self.uses_marker:
             query_names.add(marker_name(zone))
         sorted_names = sorted(query_names)
         records: list[ServiceRecord] = []
         for start in range(0, len(sorted_names), NAMES_PER_CALL_MAX):
-            records += await self._get(zone, sorted_names[start : start + NAMES_PER_CALL_MAX])
-        wildcards = find_wildcards(zone, plain, ((record.name, record.rtype) for record in records))
+            records += await self._run_get(zone, sorted_names[start : start + NAMES_PER_CALL_MAX])
+        wildcards = find_wildcards(zone, hosts, ((record.name, record.rtype) for record in records))
         # The rest of the zone was not read, so it never counts as empty.
         total = len(records) + 1
         return ZoneContents([r for r in records if r.name in names], total, wildcards=wildcards)
 
-    async def _get(self, zone: str, names: Sequence[str]) -> list[ServiceRecord]:
+    async def _run_get(self, zone: str, names: Sequence[str]) -> list[ServiceRecord]:
         await CURRENT_TURN.get().yield_to_failovers()
-        async with self.slots:
+        async with self.command_slots:
             output = await self.command.run(["get", zone, *names])
-        if output.code != 0:
+        if output.exit_code != 0:
             if len(output.stdout) <= OUTPUT_BYTES_MAX:
-                output = output._replace(stdout=without_records(output.stdout, zone))
+                output = output._replace(stdout=non_record_lines(output.stdout, zone))
             raise self.command.failure(ProviderTemporary, f"get {zone}", output)
         try:
             records = parse_records(output.stdout, zone, self.command.scrub)
@@ -127,43 +127,43 @@ class ExecSession:
 
     async def change(self, zone: str, contents: ZoneContents, edits: Sequence[RRsetEdit]) -> None:
         """Apply ``edits`` one by one. A name that the command rejects does not hold up others."""
-        unwritten: dict[RRsetKey, ProviderError | None] = {edit.key: None for edit in edits}
+        key_errors: dict[RRsetKey, ProviderError | None] = {edit.key: None for edit in edits}
         turn = CURRENT_TURN.get()
         # Delete last: deleting first would briefly empty a name that moves between IPv4 and IPv6.
         for edit in sorted(edits, key=lambda edit: not edit.values):
             name, rtype = edit.key
-            if not edit.values and any(unwritten[key] for key in unwritten if key.name == name):
+            if not edit.values and any(key_errors[key] for key in key_errors if key.name == name):
                 continue
             await turn.yield_to_failovers()
             if turn.is_displaced:
                 break
-            async with self.slots:
+            async with self.command_slots:
                 ttl = edit.ttl if edit.values else 0
                 output = await self.command.run(["set", zone, name, rtype, str(ttl), *edit.values])
-            if output.code == 0:
-                del unwritten[edit.key]
+            if output.exit_code == 0:
+                del key_errors[edit.key]
                 self.accepted_edits.append((edit, self.command.quote_output(output)))
             else:
-                call = f"set {zone} {name} {rtype}"
-                failure = self.command.failure(OutcomeUnknown, call, output)
-                unwritten[edit.key] = OutcomeUnknown(f"{failure}{_marker_advice(zone, edit)}")
-            if output.code is None:
+                call_text = f"set {zone} {name} {rtype}"
+                failure = self.command.failure(OutcomeUnknown, call_text, output)
+                key_errors[edit.key] = OutcomeUnknown(f"{failure}{_marker_advice(zone, edit)}")
+            if output.exit_code is None:
                 break
-        if unwritten:
-            raise PartlyWritten(unwritten)
+        if key_errors:
+            raise PartlyWritten(key_errors)
 
     def check_applied(self, after: ZoneSnapshot) -> None:
         """Raise if a ``set`` that exited with 0 failed; otherwise another writer would be blamed.
 
         If it printed nothing, a value that is neither old nor new does point to another writer.
         """
-        for edit, quote in self.accepted_edits:
-            stored_values = {record.value for record in after.edit(edit.key, 0, ()).present}
-            known_values = {*edit.values, *(record.value for record in edit.present)}
-            if stored_values != set(edit.values) and (quote or stored_values <= known_values):
+        for edit, output_text in self.accepted_edits:
+            stored_values = {record.value for record in after.make_edit(edit.key, 0, ()).old_rrs}
+            known_values = {*edit.values, *(record.value for record in edit.old_rrs)}
+            if stored_values != set(edit.values) and (output_text or stored_values <= known_values):
                 raise OutcomeUnknown(
                     f"exec-command 'set {after.zone} {edit.key.name} {edit.key.rtype}' exited "
-                    f"with 0, but 'get' does not return the change{quote}"
+                    f"with 0, but 'get' does not return the change{output_text}"
                     f"{_marker_advice(after.zone, edit)}"
                 )
 
@@ -173,4 +173,4 @@ class ExecSession:
 
 def _marker_advice(zone: str, edit: RRsetEdit) -> str:
     """Return the advice for a failed ``edit`` if it was to create the ownership marker, else ""."""
-    return f"; {_NO_TXT_ADVICE}" if edit.key.name == marker_name(zone) and not edit.present else ""
+    return f"; {_NO_TXT_ADVICE}" if edit.key.name == marker_name(zone) and not edit.old_rrs else ""

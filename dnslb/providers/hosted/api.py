@@ -12,7 +12,7 @@ from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord, ZoneCo
 
 
 @dataclass(frozen=True, slots=True)
-class Listing:
+class ZoneListing:
     """The records that a service returned for a whole zone, or for some of its names."""
 
     records: Sequence[ServiceRecord]
@@ -54,7 +54,7 @@ class HostedApi(Protocol):
     name: str
     """The service's name, for messages."""
     compares: bool
-    """Whether a batch fails unless each edited RRset has exactly its `RRsetEdit.present` records.
+    """Whether a batch fails unless each edited RRset has exactly its `RRsetEdit.old_rrs` records.
 
     If so, only the ownership marker has to be read before a write.
     """
@@ -70,10 +70,10 @@ class HostedApi(Protocol):
     async def calls_to_read_zone(self, zone: str) -> int:
         """Estimate the number of calls that `read_zone` would make, without reading any record."""
 
-    async def read_zone(self, zone: str) -> Listing:
+    async def read_zone(self, zone: str) -> ZoneListing:
         """Fetch all records of the zone."""
 
-    async def read_name(self, zone: str, name: str) -> Listing:
+    async def read_name(self, zone: str, name: str) -> ZoneListing:
         """Fetch the records of all types at ``name``, normally in one call."""
 
     def batch_share(self, edit: RRsetEdit) -> float:

@@ -45,13 +45,13 @@ class BatchConditionProbe:
                 f"{service} does not support conditional updates, so dnslb sends unconditional "
                 f"ones. {_FALLBACK_NOTE}. The valid test update was rejected: {error}",
             )
-        current = await self._set_text(zone, name, await self._read(zone, name), CANARY_TEXTS[1])
+        snapshot = await self._set_text(zone, name, await self._read(zone, name), CANARY_TEXTS[1])
         try:
-            await self._api.send(_ttl_bump_batch(zone, name, current, old_contents))
+            await self._api.send(_ttl_bump_batch(zone, name, snapshot, old_contents))
         except (ProviderConflict, ProviderRefusal) as error:
             if is_denied(error):
                 raise
-            if _address_edit(name, await self._read(zone, name)) == _address_edit(name, current):
+            if _address_edit(name, await self._read(zone, name)) == _address_edit(name, snapshot):
                 return ConditionalWriteResult(
                     "holds",
                     f"{service} itself also refused a stale write; this protection is best effort, "

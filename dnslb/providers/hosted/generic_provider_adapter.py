@@ -35,7 +35,7 @@ log = logging.getLogger("dnslb.providers.hosted.session")  # JSON logs show this
 
 def text_records(contents: ZoneContents, name: str) -> tuple[ServiceRecord, ...]:
     """Return the TXT records at ``name``, as the service returned them."""
-    return tuple(one for one in contents.records if (one.name, one.rtype) == (name, "TXT"))
+    return tuple(r for r in contents.records if (r.name, r.rtype) == (name, "TXT"))
 
 
 class HostedZone:
@@ -56,7 +56,7 @@ class HostedZone:
         if new_zones != old_zones:
             self._unconditional_zones.set(new_zones)
 
-    async def try_condition(self, contents: ZoneContents) -> None:
+    async def probe_condition_support(self, contents: ZoneContents) -> None:
         """Test whether the service accepts a batch that is conditional on the ownership marker.
 
         Sends a batch without edits that requires the marker to be as in ``contents``, and sets
@@ -95,7 +95,7 @@ class HostedZone:
                 await self._api.send(batch)
             except (ProviderConflict, ProviderRefusal):
                 if self.accepts_condition is None:
-                    await self.try_condition(batch.contents)
+                    await self.probe_condition_support(batch.contents)
                 if self.accepts_condition:
                     raise
             else:
@@ -148,15 +148,15 @@ class HostedSession:
     async def read(self, zone: str, names: Collection[str]) -> ZoneContents:
         hosted_zone = self._service.zone(zone)
         if self._edited_names is None:
-            contents, calls = await hosted_zone.reader.read_all(names)
+            contents, call_count = await hosted_zone.reader.read_all(names)
         else:
             required_names = set(self._edited_names)
             if not self._has_written and self._service.api.compares:
                 required_names.clear()
             if not self._has_written or not hosted_zone.accepts_condition:
                 required_names.add(marker_name(zone))
-            contents, calls = await hosted_zone.reader.read_with_cache(names, required_names)
-        self.calls += calls
+            contents, call_count = await hosted_zone.reader.read_with_cache(names, required_names)
+        self.calls += call_count
         return contents
 
     async def prepare_edits(
@@ -173,23 +173,23 @@ class HostedSession:
         self._has_written = True
         batches = list(_split_batches(self._service.api, edits))
         for index, batch in enumerate(batches):
-            unsent = PartlyWritten({edit.key: None for chunk in batches[index:] for edit in chunk})
+            failure = PartlyWritten({edit.key: None for chunk in batches[index:] for edit in chunk})
             if CURRENT_TURN.get().is_displaced:
-                raise unsent
+                raise failure
             try:
                 await self._service.zone(zone).send(Batch(zone, contents, batch, condition))
             except PartlyWritten:
-                raise unsent from None
+                raise failure from None
             except ProviderError as error:
                 if not index:
-                    await self._raise_true_cause(zone, contents, edits, error)
+                    await self._raise_if_misclassified(zone, contents, edits, error)
                     raise
                 raise OutcomeUnknown(
                     f"the update of {zone} was only partly written, so the zone will be read "
                     f"again: {error}"
                 ) from error
 
-    async def _raise_true_cause(
+    async def _raise_if_misclassified(
         self, zone: str, contents: ZoneContents, edits: Sequence[RRsetEdit], error: ProviderError
     ) -> None:
         """Raise a conflict for a refusal whose records have changed, and the reverse.

@@ -48,16 +48,16 @@ class HostedProvider(
 ):
     """Implements `dnslb.ports.Provider` with a `HostedApi`.
 
-    ``limit`` is the service's rate limit, and ``ttl_min`` the lowest TTL that it accepts. Writes
-    are conditional on an unchanged ownership marker where possible. No service documents that
-    behaviour, so the provider never reports ``fenced``.
+    ``rate_limit`` is the service's rate limit, and ``ttl_min`` the lowest TTL that it accepts.
+    Writes are conditional on an unchanged ownership marker where possible. No service documents
+    that behaviour, so the provider never reports ``fenced``.
     """
 
     def __init__(
         self,
         api: HostedApi,
         owner_id: str,
-        limit: RateLimit,
+        rate_limit: RateLimit,
         *,
         ttl_min: int = 1,
         clock: Clock | None = None,
@@ -65,13 +65,13 @@ class HostedProvider(
         capabilities = Capabilities(
             batch_max=200,
             # Few enough that the rate limit never slows down a started write for long.
-            zones_at_once=min(limit.calls, http_api.CONNECTIONS_MAX),
+            zones_at_once=min(rate_limit.calls, http_api.CONNECTIONS_MAX),
             ttl_min=ttl_min,
-            calls_per_s=limit.calls / limit.window_s,
+            calls_per_s=rate_limit.calls / rate_limit.window_s,
             write_s_max=http_api.WRITE_S_MAX,
             verifiable=True,
             pause_s=WRITE_PAUSE_S_MIN,
-            call_limits=CallLimits((limit,)),
+            call_limits=CallLimits((rate_limit,)),
         )
         self.hosted = HostedService(api)
         self.condition_probe = BatchConditionProbe(api)
@@ -89,9 +89,9 @@ class HostedProvider(
         start_time = self._clock.now()
         session = self.wrap_session(HostedSession(self.hosted, write.names))
         try:
-            view = await session.read(write.zone, write.names)
+            snapshot = await session.read(write.zone, write.names)
             try:
-                pending_edits = PendingEdits(view, write.edits(view))
+                pending_edits = PendingEdits(snapshot, write.edits(snapshot))
             except (ProviderConflict, ProviderRefusal):
                 # The error may stem from outdated cached records, so retry with a fresh read.
                 reader.clear_cache()
@@ -114,24 +114,24 @@ class HostedProvider(
             await super().write(write)
             return
         # After a restart, the claim is the first sign of where the stored state has these names.
-        self._chooser.note_managed(write.zone, write.takeover.names)
+        self._chooser.record_managed_names(write.zone, write.takeover.names)
         await super().write(write)
         hosted_zone = self.hosted.zone(write.zone)
         hosted_zone.accepts_condition = None
         contents, _ = await hosted_zone.reader.read_with_cache({marker_name(write.zone)}, ())
         try:
-            await hosted_zone.try_condition(contents)
+            await hosted_zone.probe_condition_support(contents)
         except (ProviderTemporary, ProviderRefusal, OutcomeUnknown) as error:
             # Do not fail: the marker has been written, and a failover may be waiting.
-            _log_untested(write.zone, error)
+            _log_condition_test_failure(write.zone, error)
 
     async def run(self, alerts: Alerts) -> None:
         """Keep an alert active for each zone that is written without the marker condition."""
-        watchable, reported_zones = self.hosted.unconditional_zones, frozenset[str]()
+        unconditional_zones, reported_zones = self.hosted.unconditional_zones, frozenset[str]()
         while True:
-            for zone in reported_zones - watchable.value:
+            for zone in reported_zones - unconditional_zones.value:
                 alerts.clear(UNCONDITIONAL_WRITES, zone)
-            reported_zones = watchable.value
+            reported_zones = unconditional_zones.value
             for zone in reported_zones:
                 alerts.put(
                     "info",
@@ -143,13 +143,13 @@ class HostedProvider(
                     "no action is required; the provider's response is in the log, and dnslb "
                     "tries conditional updates again after a restart or a change of leader",
                 )
-            await watchable.wait_changed(watchable.revision)
+            await unconditional_zones.wait_changed(unconditional_zones.revision)
 
     async def aclose(self) -> None:
         await self.hosted.api.aclose()
 
 
-def _log_untested(zone: str, error: ProviderError) -> None:
+def _log_condition_test_failure(zone: str, error: ProviderError) -> None:
     log.info(
         "could not test whether the provider supports conditional updates of %s; dnslb will "
         "find out at the next update: %s",

@@ -13,7 +13,7 @@ from dnslb.model.dns.readiness import Blocker
 from dnslb.model.dns.wildcards import find_wildcards, wildcards_above
 from dnslb.model.names import ancestors, marker_name
 from dnslb.providers.common.service_zone import ServiceRecord, ZoneContents
-from dnslb.providers.hosted.api import HostedApi, Listing
+from dnslb.providers.hosted.api import HostedApi, ZoneListing
 
 
 @dataclass(slots=True)
@@ -27,18 +27,18 @@ class _NameRecords:
 
 
 @dataclass(slots=True)
-class _Fetched:
+class _ReadState:
     """The results that the API calls of one read have returned so far."""
 
     names: dict[str, _NameRecords] = field(default_factory=dict)
     """The names that were read completely, including those without records."""
-    whole: Listing | None = None
+    zone: ZoneListing | None = None
     """The whole zone, if it was read."""
     calls: int = 0
     saw_records: bool = False
     """Whether any call returned a record, even at a name that was not requested."""
 
-    def add(self, listing: Listing, complete_names: Iterable[str]) -> None:
+    def add(self, listing: ZoneListing, complete_names: Iterable[str]) -> None:
         records_by_name = {
             name: _NameRecords(
                 [], listing.blockers.get(name), name in listing.proxied, listing.allows_proxied_apex
@@ -70,86 +70,86 @@ class HostedReader:
         """Fetch all ``names``, and find the wildcards that answer for those without records."""
         wanted_names = frozenset(names)
         results = await self._fetch(wanted_names, wanted_names)
-        if results.whole is None and (possible := self._possible_wildcards(wanted_names, results)):
-            await self._fetch_more(results, possible, wanted_names | possible)
-            if any(results.names[name].records for name in possible):
+        if results.zone is None and (patterns := self._possible_wildcards(wanted_names, results)):
+            await self._fetch_required_names(results, patterns, wanted_names | patterns)
+            if any(results.names[name].records for name in patterns):
                 # A wildcard does not cover a name that has other names below it, and only the whole
                 # zone shows those names.
                 await self._fetch_zone(results, wanted_names)
-        contents = self._contents(wanted_names, results, {})
-        if results.whole is not None:
-            record_keys = ((record.name, record.rtype) for record in results.whole.records)
+        contents = self._cache_and_build_contents(wanted_names, results, {})
+        if results.zone is not None:
+            record_keys = ((record.name, record.rtype) for record in results.zone.records)
             wildcards = find_wildcards(self._zone, wanted_names - {self._marker}, record_keys)
             contents = replace(contents, wildcards=wildcards)
         return contents, results.calls
 
     async def read_with_cache(
-        self, names: Collection[str], required: Collection[str]
+        self, names: Collection[str], must_read: Collection[str]
     ) -> tuple[ZoneContents, int]:
         """Return the records of ``names``, from the cache where possible.
 
-        The ``required`` names and names that are not cached are always fetched.
+        The ``must_read`` names and names that are not cached are always fetched.
         """
-        name_set, remembered = frozenset(names), self._cached_records
-        results = await self._fetch(frozenset(required) | (name_set - remembered.keys()), name_set)
-        return self._contents(name_set, results, remembered), results.calls
+        name_set, cache = frozenset(names), self._cached_records
+        results = await self._fetch(frozenset(must_read) | (name_set - cache.keys()), name_set)
+        return self._cache_and_build_contents(name_set, results, cache), results.calls
 
-    async def _fetch(self, fresh_names: frozenset[str], wanted_names: frozenset[str]) -> _Fetched:
-        results = _Fetched()
-        await self._fetch_more(results, fresh_names, wanted_names)
+    async def _fetch(self, fresh_names: frozenset[str], wanted_names: frozenset[str]) -> _ReadState:
+        results = _ReadState()
+        await self._fetch_required_names(results, fresh_names, wanted_names)
         if self._marker in results.names and not results.saw_records:
             # A response without any record may be a fault of the service. Read the whole zone, so
             # that `ZoneSession` can apply its check for a zone that has suddenly become empty.
             await self._fetch_zone(results, wanted_names)
         return results
 
-    async def _fetch_more(
-        self, results: _Fetched, required: frozenset[str], names: frozenset[str]
+    async def _fetch_required_names(
+        self, results: _ReadState, must_read: frozenset[str], names: frozenset[str]
     ) -> None:
-        """Fetch the ``required`` names one by one, or read the whole zone.
+        """Fetch the ``must_read`` names one by one, or read the whole zone.
 
-        The whole zone is read if that takes no more calls than the ``required`` names, and fewer
+        The whole zone is read if that takes no more calls than the ``must_read`` names, and fewer
         than all ``names``.
         """
         zone_calls = await self._api.calls_to_read_zone(self._zone)
-        if zone_calls <= self._calls_by_name(required) and zone_calls < self._calls_by_name(names):
+        if zone_calls <= self._calls_by_name(must_read) and zone_calls < self._calls_by_name(names):
             await self._fetch_zone(results, names)
             return
         # Read the ownership marker last, so that it is as fresh as possible when a write follows.
-        for name in sorted(required, key=lambda candidate: (candidate == self._marker, candidate)):
+        for name in sorted(must_read, key=lambda candidate: (candidate == self._marker, candidate)):
             if name not in results.names:
                 listing = await self._api.read_name(self._zone, name)
                 extra_names = {self._marker} if self._api.reads_marker_with_name else set()
                 results.add(listing, {name, *extra_names, *(listing.complete_names & names)})
 
-    async def _fetch_zone(self, results: _Fetched, wanted_names: frozenset[str]) -> None:
-        if results.whole is not None:
+    async def _fetch_zone(self, results: _ReadState, wanted_names: frozenset[str]) -> None:
+        if results.zone is not None:
             return
-        results.whole = await self._api.read_zone(self._zone)
-        results.add(results.whole, wanted_names)
+        results.zone = await self._api.read_zone(self._zone)
+        results.add(results.zone, wanted_names)
 
     def _calls_by_name(self, names: frozenset[str]) -> int:
         if self._api.reads_marker_with_name:
             return max(1, len(names - {self._marker}))
         return len(names)
 
-    def _possible_wildcards(self, names: frozenset[str], results: _Fetched) -> frozenset[str]:
+    def _possible_wildcards(self, names: frozenset[str], results: _ReadState) -> frozenset[str]:
         """Return the wildcard names that could answer for a wanted name that does not exist."""
         present_names = (name for name, entry in results.names.items() if entry.records)
         existing = {ancestor for name in present_names for ancestor in ancestors(name, self._zone)}
-        absent = names - existing - {self._marker}
-        return frozenset(owner for name in absent for owner in wildcards_above(name, self._zone))
+        nxdomains = names - existing - {self._marker}
+        return frozenset(owner for name in nxdomains for owner in wildcards_above(name, self._zone))
 
-    def _contents(
-        self, wanted: frozenset[str], results: _Fetched, cached_records: dict[str, _NameRecords]
+    def _cache_and_build_contents(
+        self, names: frozenset[str], results: _ReadState, cached_records: dict[str, _NameRecords]
     ) -> ZoneContents:
-        entries = {name: results.names.get(name) or cached_records[name] for name in sorted(wanted)}
+        entries = {name: results.names.get(name) or cached_records[name] for name in sorted(names)}
         self._cached_records |= entries
         records = [record for entry in entries.values() for record in entry.records]
         return ZoneContents(
             records,
             # After a read by name, the zone's size is unknown, but it was not seen to be empty.
-            max(len(records), 1) if results.whole is None else len(results.whole.records),
+            max(len(records), 1) if results.zone is None else len(results.zone.records),
             refused={name: e.blocker for name, e in entries.items() if e.blocker is not None},
             proxied=frozenset(name for name, entry in entries.items() if entry.is_proxied),
             allows_proxied_apex=any(entry.allows_proxied_apex for entry in entries.values()),

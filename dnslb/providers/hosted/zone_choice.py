@@ -33,7 +33,7 @@ T = TypeVar("T")
 
 DENIED_AGE_S_MAX = 5.0
 """After a denied request, a zone is looked up again unless its last lookup is this recent."""
-SIDE_CHECK_S_MAX = 2.0
+OPTIONAL_CHECK_S_MAX = 2.0
 """The time allowed for a check that is not essential, because a failover may be waiting."""
 
 
@@ -64,7 +64,7 @@ async def refresh_on_error(look_up: Callable[[float], Awaitable[object]]) -> Asy
         raise
 
 
-async def unless_denied(request: Awaitable[T]) -> T | None:
+async def none_if_denied(request: Awaitable[T]) -> T | None:
     """Return the result of ``request``, or None if the credentials may not access that zone."""
     try:
         return await request
@@ -103,8 +103,8 @@ def _longest_served_zones(zones: Sequence[CandidateZone]) -> list[CandidateZone]
 def _addresses(name: str, records: Iterable[ServiceRecord]) -> set[str]:
     """Return the values of the address, CNAME and alias records at ``name``."""
     # A slash marks a vendor's alias type.
-    found = (r for r in records if r.name == name and (r.rtype in MANAGED_RTYPES or "/" in r.rtype))
-    return {_normalize(record.value) for record in found}
+    hits = (r for r in records if r.name == name and (r.rtype in MANAGED_RTYPES or "/" in r.rtype))
+    return {_normalize(record.value) for record in hits}
 
 
 def _normalize(value: str) -> str:
@@ -118,7 +118,7 @@ class ZoneChooser:
         self._owner_id = owner_id
         self._zone_by_name: dict[str, str] = {}
 
-    def note_managed(self, zone: str, names: Iterable[str]) -> None:
+    def record_managed_names(self, zone: str, names: Iterable[str]) -> None:
         """Record that dnslb manages ``names`` in ``zone``, so that they stay there."""
         self._zone_by_name |= dict.fromkeys(names, zone)
 
@@ -126,35 +126,36 @@ class ZoneChooser:
         self,
         name: str,
         zones: Sequence[CandidateZone],
-        read: Callable[[CandidateZone], Awaitable[Sequence[ServiceRecord]]],
+        read_records: Callable[[CandidateZone], Awaitable[Sequence[ServiceRecord]]],
         endpoints: Collection[str] = (),
     ) -> list[CandidateZone]:
         """Return the zone for ``name``, or several if nothing tells them apart.
 
-        ``read`` returns a zone's records at the name and at the ownership marker, and possibly
-        others; none if access is denied. In order of preference, the result is the zone in which
-        dnslb already manages the name, the only zone with its records, the only one in which they
-        have one of the addresses ``endpoints``, or the longest match that is not an undelegated
-        public zone. If several served zones have the records, their lengths decide nothing.
+        ``read_records`` returns a zone's records at the name and at the ownership marker, and
+        possibly others; none if access is denied. In order of preference, the result is the zone in
+        which dnslb already manages the name, the only zone with its records, the only one in which
+        they have one of the addresses ``endpoints``, or the longest match that is not an
+        undelegated public zone. If several served zones have the records, their lengths decide
+        nothing.
         """
         zones = _without_delegating_parents(zones)
         zones = [z for z in zones if z.name == self._zone_by_name.get(name)] or zones
         if len(zones) == 1:
             return zones
-        records = {zone: await read(zone) for zone in zones}
+        records = {zone: await read_records(zone) for zone in zones}
         marker_zones = [z for z in zones if self._marker_lists_name(name, z.name, records[z])]
         addresses = {zone: _addresses(name, records[zone]) for zone in zones}
         zones_with_addresses = [z for z in zones if addresses[z]]
-        matching = [z for z in zones if not addresses[z].isdisjoint(map(_normalize, endpoints))]
-        for preferred_zones in (marker_zones, zones_with_addresses, matching):
+        matches = [z for z in zones if not addresses[z].isdisjoint(map(_normalize, endpoints))]
+        for preferred_zones in (marker_zones, zones_with_addresses, matches):
             if len(preferred_zones) == 1:
                 return preferred_zones
-        return _served(matching) or _served(zones_with_addresses) or _longest_served_zones(zones)
+        return _served(matches) or _served(zones_with_addresses) or _longest_served_zones(zones)
 
     def _marker_lists_name(self, name: str, zone: str, records: Iterable[ServiceRecord]) -> bool:
         """Return whether the zone's ownership marker is ours and lists ``name`` as managed."""
         key = (marker_name(zone), "TXT")
-        texts = [one.value.strip('"') for one in records if (one.name, one.rtype) == key]
+        texts = [r.value.strip('"') for r in records if (r.name, r.rtype) == key]
         token = marker.newest_token_or_none(zone, texts)
         is_own_marker = token is not None and token.owner_id == self._owner_id
         return is_own_marker and name in marker.listed_names(zone, texts)

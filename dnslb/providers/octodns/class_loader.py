@@ -20,12 +20,12 @@ from dnslb.errors import DnslbError, ProviderConflict, ProviderRefusal
 from dnslb.model.sanitize_text import single_line, truncate
 from dnslb.providers.common.redaction import Scrubber
 from dnslb.providers.octodns.http_trace import HttpTrace
-from dnslb.providers.octodns.worker_protocol import Kind, TaskFailure
+from dnslb.providers.octodns.worker_protocol import FailureKind, TaskFailure
 
 DETAIL_LENGTH_MAX = 65_536
 """The maximum length of a third-party error text. It is shortened further after redaction."""
 
-_CAUSES_MAX = 10
+_CAUSE_DEPTH_MAX = 10
 _REFUSAL_ERRORS = frozenset({"SupportsException", "ValidationError", "UnsafePlan"})
 _AUTH_KEYWORDS = (
     "unauthor",
@@ -54,18 +54,18 @@ def failure_from_error(error: DnslbError) -> TaskFailure:
 
 
 @contextmanager
-def convert_provider_errors(sentence: str, *, is_write: bool = False) -> Iterator[None]:
+def convert_provider_errors(message: str, *, is_write: bool = False) -> Iterator[None]:
     """Convert any exception from third-party code in this context into `ProviderClassError`.
 
-    ``sentence`` is the error message, which states what could not be done.
+    ``message`` is the error message, which states what could not be done.
     """
     try:
         yield
     except (DnslbError, ProviderClassError):
         raise
     except (Exception, SystemExit) as error:  # A provider class may even call sys.exit().
-        kind: Kind = "unknown" if is_write else _classify_error(error)
-        raise ProviderClassError(TaskFailure(kind, sentence, _text(error))) from error
+        failure_kind: FailureKind = "unknown" if is_write else _classify_error(error)
+        raise ProviderClassError(TaskFailure(failure_kind, message, _text(error))) from error
 
 
 def with_http_details(
@@ -75,33 +75,33 @@ def with_http_details(
 
     The outcome of a write stays unknown unless the service rejected every write request.
     """
-    failed, request = error.failure, trace.final_failure
+    result, request = error.failure, trace.final_failure
     if request is None or error.__cause__ is None:
-        return failed
-    kind = failed.kind
+        return result
+    kind = result.kind
     if kind != "unknown" or not trace.may_have_written:
-        is_final = request.status is not None and is_refusal(request.status, error.__cause__)
-        kind = "refused" if is_final or kind == "refused" else "temporary"
-    return TaskFailure(kind, f"{failed.sentence} ({request})", failed.detail, request.retry_after_s)
+        is_permanent = request.status is not None and is_refusal(request.status, error.__cause__)
+        kind = "refused" if is_permanent or kind == "refused" else "temporary"
+    return TaskFailure(kind, f"{result.sentence} ({request})", result.detail, request.retry_after_s)
 
 
-def _classify_error(error: BaseException) -> Kind:
+def _classify_error(error: BaseException) -> FailureKind:
     """Classify an exception as "refused" (retrying cannot help) or "temporary".
 
     The exceptions of provider classes share no base class, so this goes by their class names.
     """
-    names = [kind.__name__ for kind in type(error).__mro__]
-    code = getattr(getattr(error, "response", None), "status_code", None)
-    if code in (401, 403) or not _REFUSAL_ERRORS.isdisjoint(names):
+    class_names = [cls.__name__ for cls in type(error).__mro__]
+    status_code = getattr(getattr(error, "response", None), "status_code", None)
+    if status_code in (401, 403) or not _REFUSAL_ERRORS.isdisjoint(class_names):
         return "refused"
-    names_text = " ".join(names).lower()
+    names_text = " ".join(class_names).lower()
     return "refused" if any(keyword in names_text for keyword in _AUTH_KEYWORDS) else "temporary"
 
 
-def _root_cause(error: OSError) -> str:
+def _describe_root_cause(error: OSError) -> str:
     """Describe the innermost OS error; requests wraps it in the reprs of urllib3's objects."""
     cause: BaseException | None = error
-    for _ in range(_CAUSES_MAX):
+    for _ in range(_CAUSE_DEPTH_MAX):
         if (cause := cause and (cause.__cause__ or cause.__context__)) is None:
             break
         error = cause if isinstance(cause, OSError) else error
@@ -111,13 +111,13 @@ def _root_cause(error: OSError) -> str:
 
 def _text(error: BaseException) -> str:
     try:
-        text = _root_cause(error) if isinstance(error, OSError) else str(error)
+        text = _describe_root_cause(error) if isinstance(error, OSError) else str(error)
     except Exception:  # noqa: BLE001 - an exception that cannot even be shown still has a type
         text = ""
     return f"{type(error).__name__}: {text}"[:DETAIL_LENGTH_MAX].removesuffix(": ")
 
 
-def load_class(name: str) -> Any:
+def load_provider_class(name: str) -> Any:
     """Import and return the octoDNS provider class with the dotted ``name``.
 
     Raises `ProviderRefusal`, with the install command if a package is missing.
@@ -154,34 +154,34 @@ def load_class(name: str) -> Any:
     return cls
 
 
-def apply_implementer(kind: type) -> str:
-    """Return the package and name of the class that implements ``_apply`` for ``kind``."""
-    return method_implementer(kind, "_apply")
+def class_defining_apply(provider_class: type) -> str:
+    """Return the package and name of the class that implements ``_apply`` for ``provider_class``."""
+    return class_defining_method(provider_class, "_apply")
 
 
-def method_implementer(kind: type, method: str) -> str:
-    """Return the package and name of the class that implements ``method`` for ``kind``."""
-    return short_name(next(base for base in kind.__mro__ if method in vars(base)))
+def class_defining_method(provider_class: type, method_name: str) -> str:
+    """Return the package and name of the class that implements ``method_name`` for ``provider_class``."""
+    return class_label(next(base for base in provider_class.__mro__ if method_name in vars(base)))
 
 
-def short_name(kind: type) -> str:
+def class_label(cls: type) -> str:
     """Return the package and name of a class, without the modules in between."""
-    return f"{kind.__module__.partition('.')[0]}.{kind.__qualname__}"
+    return f"{cls.__module__.partition('.')[0]}.{cls.__qualname__}"
 
 
-def create_provider(kind: Any, name: str, instance_id: str, settings: Mapping[str, Any]) -> Any:
-    """Instantiate the provider class ``kind`` with ``settings``.
+def create_provider(cls: Any, name: str, instance_id: str, settings: Mapping[str, Any]) -> Any:
+    """Instantiate the provider class ``cls`` with ``settings``.
 
     Raises `ProviderClassError`, of kind "refused" if the constructor rejects the settings.
     """
     try:
         with convert_provider_errors(f"{name} failed to initialize"):
-            return kind(instance_id, **settings)
+            return cls(instance_id, **settings)
     except ProviderClassError as error:
         if isinstance(error.__cause__, _BAD_CALL_ERRORS):
-            sentence = f"{name} rejected its settings in [octodns]"
+            message = f"{name} rejected its settings in [octodns]"
             raise ProviderClassError(
-                TaskFailure("refused", sentence, error.failure.detail)
+                TaskFailure("refused", message, error.failure.detail)
             ) from error
         raise
 

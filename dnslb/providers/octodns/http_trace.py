@@ -40,8 +40,8 @@ class TracedRequest:
         return self.method not in ("GET", "HEAD") and not is_rejected
 
     def __str__(self) -> str:
-        result = "got no response" if self.status is None else f"returned HTTP {self.status}"
-        return f"{self.method} {self.path} {result}"
+        outcome_text = "got no response" if self.status is None else f"returned HTTP {self.status}"
+        return f"{self.method} {self.path} {outcome_text}"
 
 
 @dataclass(slots=True)
@@ -75,24 +75,24 @@ def trace_http(timeout_s: float | None = None) -> Iterator[HttpTrace]:
     from urllib3 import HTTPConnectionPool  # noqa: PLC0415 - lazy: only a worker needs it
 
     pool_class: Any = HTTPConnectionPool
-    trace, send = HttpTrace(), pool_class.urlopen
+    trace, original_urlopen = HttpTrace(), pool_class.urlopen
 
     def urlopen(pool: object, method: str, url: str, *args: Any, **options: Any) -> Any:
         request = TracedRequest(method.upper(), urlsplit(url).path)
         trace.requests.append(request)
         if timeout_s is not None:
             options["timeout"] = timeout_s
-        response = send(pool, method, url, *args, **options)
+        response = original_urlopen(pool, method, url, *args, **options)
         request.status = response.status
-        request.retry_after_s = _seconds(response.headers.get("Retry-After", ""))
+        request.retry_after_s = _parse_retry_after(response.headers.get("Retry-After", ""))
         return response
 
     pool_class.urlopen = urlopen
     try:
         yield trace
     finally:
-        pool_class.urlopen = send
+        pool_class.urlopen = original_urlopen
 
 
-def _seconds(header: str) -> float | None:
+def _parse_retry_after(header: str) -> float | None:
     return min(float(header), RETRY_AFTER_S_MAX) if header.isdecimal() else None

@@ -39,7 +39,7 @@ class ZonePlanner:
         ownership: bool,
     ) -> None:
         self._adapter = adapter
-        self._instance = adapter.instance
+        self._provider = adapter.provider
         self._zone = zone
         self._populated_zone = populated_zone
         self._settings = settings
@@ -50,12 +50,12 @@ class ZonePlanner:
         """The setting that blocks all writes to the zone, or None."""
         # Look for `apply_disabled` in our settings too: some provider classes do not pass it on to
         # octoDNS's base class.
-        if self._settings.get("apply_disabled") or getattr(self._instance, "apply_disabled", False):
+        if self._settings.get("apply_disabled") or getattr(self._provider, "apply_disabled", False):
             return Blocker(
                 "apply_disabled is set, so the octoDNS provider writes nothing",
                 "remove apply_disabled from [octodns]",
             )
-        if self._uses_marker and "TXT" not in self._instance.SUPPORTS:
+        if self._uses_marker and "TXT" not in self._provider.SUPPORTS:
             return Blocker(
                 "the octoDNS provider cannot store the ownership marker, which is a TXT record",
                 "set dnslb-ownership = false in [octodns]",
@@ -70,7 +70,7 @@ class ZonePlanner:
         """
         if self.blocker is not None:
             raise WriteBlocked(self.blocker)
-        full_plan = self._instance.plan(
+        full_plan = self._provider.plan(
             self._desired_zone(edits, self._adapter.minimum_ttl(self._zone))
         )
         changes = self._select_our_changes(full_plan, edits)
@@ -96,13 +96,13 @@ class ZonePlanner:
                 zone.add_record(record, lenient=True)
             return True
 
-        original_populate = self._adapter.patch_method(self._instance, "populate", populate)
+        original_populate = self._adapter.patch_method(self._provider, "populate", populate)
         try:
             changes = self._select_our_changes(
-                self._instance.plan(self._desired_zone(edits, 0)), edits
+                self._provider.plan(self._desired_zone(edits, 0)), edits
             )
         finally:
-            self._instance.populate = original_populate
+            self._provider.populate = original_populate
         blockers = {}
         for edit in edits:
             try:
@@ -120,13 +120,13 @@ class ZonePlanner:
         """
         from octodns.record import Delete  # noqa: PLC0415 - lazy: it may not be installed
 
-        dual_stack = [
+        aaaa_deletions = [
             Delete(change.existing)
             for key, change in changes.items()
             if key.rtype == "AAAA" and RRsetKey(key.name, "A") in changes
         ]
-        for failure in (changes.values(), dual_stack):
-            self._checked_plan(self._populated_zone, self._populated_zone, failure)
+        for scenario_changes in (changes.values(), aaaa_deletions):
+            self._checked_plan(self._populated_zone, self._populated_zone, scenario_changes)
 
     def _checked_plan(self, existing_zone: Any, desired_zone: Any, changes: Iterable[Any]) -> Any:
         from octodns.provider.plan import Plan, UnsafePlan  # noqa: PLC0415 - lazy, as above
@@ -138,20 +138,20 @@ class ZonePlanner:
         try:
             plan.raise_if_unsafe()
         except UnsafePlan as error:
-            keys = " and ".join(key for key in THRESHOLD_SETTINGS if key in self._settings)
+            settings_text = " and ".join(key for key in THRESHOLD_SETTINGS if key in self._settings)
             cause = (
                 "octoDNS rejects the update as unsafe because it changes too many records at once "
                 f"({error})"
             )
-            raise WriteBlocked(Blocker(cause, f"remove {keys} from [octodns]")) from error
+            raise WriteBlocked(Blocker(cause, f"remove {settings_text} from [octodns]")) from error
         return plan
 
-    def _key(self, record: Any) -> RRsetKey:
+    def _rrset_key(self, record: Any) -> RRsetKey:
         return RRsetKey(absolute_name(record.name, self._zone), str(record._type))
 
     def _records_at(self, keys: Collection[RRsetKey]) -> dict[RRsetKey, Any]:
         records = self._populated_zone.records
-        return {key: record for record in records if (key := self._key(record)) in keys}
+        return {key: record for record in records if (key := self._rrset_key(record)) in keys}
 
     def _desired_zone(self, edits: Sequence[RRsetEdit], minimum_ttl: int) -> Any:
         """Build the desired octoDNS zone, containing only the edited RRsets.
@@ -163,7 +163,7 @@ class ZonePlanner:
         from octodns.zone import Zone  # noqa: PLC0415
 
         desired_zone = Zone(self._populated_zone.name, [])
-        if self._populated_zone.root_ns and getattr(self._instance, "SUPPORTS_ROOT_NS", False):
+        if self._populated_zone.root_ns and getattr(self._provider, "SUPPORTS_ROOT_NS", False):
             desired_zone.add_record(self._populated_zone.root_ns, lenient=True)
         old_records = self._records_at({edit.key for edit in edits})
         for edit in edits:
@@ -180,7 +180,7 @@ class ZonePlanner:
                 data["values"] = list(edit.values)
             self._adapter.adjust_record_data(edit, data)
             name = relative_name(edit.key.name, self._zone)
-            record = Record.new(desired_zone, name, data, source=self._instance, lenient=True)
+            record = Record.new(desired_zone, name, data, source=self._provider, lenient=True)
             desired_zone.add_record(record, lenient=True)
         return desired_zone
 
@@ -195,7 +195,7 @@ class ZonePlanner:
         edited_keys = {edit.key for edit in edits}
         our_changes: dict[RRsetKey, Any] = {}
         for change in () if full_plan is None else full_plan.changes:
-            key = self._key(change.record)
+            key = self._rrset_key(change.record)
             if key in edited_keys and our_changes.setdefault(key, change) is not change:
                 raise ProviderRefusal(
                     f"octoDNS planned two changes to {key} where dnslb expected only one, so "
@@ -206,7 +206,7 @@ class ZonePlanner:
 
 def _check_change(change: Any | None, edit: RRsetEdit) -> None:
     """Raise unless the octoDNS ``change`` has the same old and new values as ``edit``."""
-    old_values = tuple(sorted({record.value for record in edit.present}))
+    old_values = tuple(sorted({record.value for record in edit.old_rrs}))
     if change is None:
         if edit.values and old_values == edit.values:
             return  # Only the TTL differs, which the provider is allowed to override.
@@ -218,11 +218,11 @@ def _check_change(change: Any | None, edit: RRsetEdit) -> None:
                 "remove the addresses of that record type from dnslb's configuration",
             )
         )
-    if _values(change.existing) != old_values:
+    if _record_values(change.existing) != old_values:
         raise ProviderConflict(
             f"{edit.key} changed while its update was being planned, so nothing was written"
         )
-    if (planned_values := _values(change.new)) != edit.values:
+    if (planned_values := _record_values(change.new)) != edit.values:
         raise WriteBlocked(
             Blocker(
                 f"the octoDNS provider would write {', '.join(planned_values or ('nothing',))} for "
@@ -232,5 +232,5 @@ def _check_change(change: Any | None, edit: RRsetEdit) -> None:
         )
 
 
-def _values(record: Any | None) -> tuple[str, ...]:
+def _record_values(record: Any | None) -> tuple[str, ...]:
     return () if record is None else values_of(record)

@@ -12,7 +12,7 @@ it.
 
 _DEFAULT_LIMITS = (RateLimit(1200, 5 * _MINUTE_S),)
 """The rate limit assumed for a service whose limit is not known."""
-_LIMITS: dict[str, tuple[RateLimit, ...]] = {
+_LIMITS_BY_PACKAGE: dict[str, tuple[RateLimit, ...]] = {
     # Zone files and self-hosted name servers have no rate limit.
     "octodns": (),
     "octodns_bind": (),
@@ -37,6 +37,6 @@ _LIMITS: dict[str, tuple[RateLimit, ...]] = {
 
 def call_limits(class_name: str) -> CallLimits | None:
     """Return the limits for the class with this dotted name; None if its service has none."""
-    limits = _LIMITS.get(class_name.partition(".")[0], _DEFAULT_LIMITS)
+    limits = _LIMITS_BY_PACKAGE.get(class_name.partition(".")[0], _DEFAULT_LIMITS)
     # Some provider classes need two calls per record: one to delete it and one to recreate it.
     return CallLimits(limits, _READS_PER_WRITE, calls_per_record=2) if limits else None

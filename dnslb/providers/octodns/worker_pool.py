@@ -29,7 +29,7 @@ from dnslb.errors import (
 from dnslb.providers.octodns.class_loader import SecretScrubber, to_single_line
 from dnslb.providers.octodns.worker_protocol import (
     LINE_BYTES_MAX,
-    Kind,
+    FailureKind,
     ProviderClass,
     Task,
     TaskFailure,
@@ -39,7 +39,7 @@ from dnslb.providers.octodns.worker_protocol import (
     to_line,
 )
 
-COMMAND = (sys.executable, "-P", "-m", "dnslb.providers.octodns.worker")
+WORKER_COMMAND = (sys.executable, "-P", "-m", "dnslb.providers.octodns.worker")
 """The worker's command line. -P prevents imports from the daemon's working directory."""
 CANCEL_GRACE_S = 2.0
 """How long a write in progress may continue after cancellation.
@@ -54,7 +54,7 @@ STDERR_BYTES_MAX = 16_384
 STDERR_SHOWN_MAX = 300
 DETAIL_EXCERPT_MAX = 500
 
-_ERRORS: dict[Kind, type[ProviderError]] = {
+_ERROR_CLASS_BY_KIND: dict[FailureKind, type[ProviderError]] = {
     "refused": ProviderRefusal,
     "conflict": ProviderConflict,
     "unknown": OutcomeUnknown,
@@ -68,16 +68,16 @@ class Worker:
     Create it with `start` and close it after use.
     """
 
-    def __init__(self, process: trio.Process, scrub: SecretScrubber) -> None:
+    def __init__(self, process: trio.Process, scrubber: SecretScrubber) -> None:
         assert process.stdin is not None
         assert process.stdout is not None
         assert process.stderr is not None
         self._process = process
-        self._stdin, self._output, self._errors = process.stdin, process.stdout, process.stderr
-        self._scrub = scrub
+        self._stdin, self._stdout, self._stderr = process.stdin, process.stdout, process.stderr
+        self._scrubber = scrubber
         self._receive_buffer = bytearray()
         self._stderr_tail = bytearray()
-        self._is_truncated = False
+        self._is_stderr_truncated = False
         self._stderr_closed = trio.Event()
 
     @classmethod
@@ -85,7 +85,7 @@ class Worker:
         """Start a worker process. Raises `ProviderTemporary` if that fails."""
         try:
             process = await trio.lowlevel.open_process(
-                COMMAND,
+                WORKER_COMMAND,
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.PIPE,
@@ -115,28 +115,28 @@ class Worker:
         raises `OutcomeUnknown`. ``action`` describes the task in error messages.
         """
 
-        def failure(outcome: str) -> ProviderError:
-            message = self._last_stderr_line()
-            sentence = f"the octoDNS worker {outcome} while {action}"
-            sentence += f" (stderr: {message})" if message else ""
+        def make_error(outcome: str) -> ProviderError:
+            stderr_line = self._last_stderr_line()
+            error_text = f"the octoDNS worker {outcome} while {action}"
+            error_text += f" (stderr: {stderr_line})" if stderr_line else ""
             if writes:
-                return OutcomeUnknown(f"{sentence}; the outcome is unknown")
-            return ProviderTemporary(sentence)
+                return OutcomeUnknown(f"{error_text}; the outcome is unknown")
+            return ProviderTemporary(error_text)
 
         # The worker also enforces the timeout itself, in case the daemon is gone or stalled.
         line, outcome = await self._exchange(
             to_line(TaskRequest(task, ceil(limit_s))), limit_s, writes
         )
         if line is None:
-            raise failure(outcome)
+            raise make_error(outcome)
         try:
             result: object = decode_line(line, TaskResult)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-            raise failure("sent an invalid response") from error
+            raise make_error("sent an invalid response") from error
         if isinstance(result, TaskFailure):
-            raise to_error(result, self._scrub)
+            raise to_error(result, self._scrubber)
         if not isinstance(result, expected):
-            raise failure("sent a response of the wrong type")
+            raise make_error("sent a response of the wrong type")
         return result
 
     async def aclose(self) -> None:
@@ -146,7 +146,7 @@ class Worker:
                 os.killpg(self._process.pid, signal.SIGKILL)
         with trio.move_on_after(CLOSE_S_MAX, shield=True):
             # The pipes come first, so that a process that is slow to exit cannot leak them.
-            for stream in (self._stdin, self._output, self._errors):
+            for stream in (self._stdin, self._stdout, self._stderr):
                 await stream.aclose()
             await self._process.wait()
 
@@ -157,7 +157,7 @@ class Worker:
     ) -> tuple[bytes | None, str]:
         """Send ``message`` and return the response line, or None and the reason for the failure."""
         line: bytes | None = None
-        outcome = ""
+        failure_reason = ""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._collect_stderr)
             with trio.move_on_after(timeout_s) as cancel_scope:
@@ -171,16 +171,16 @@ class Worker:
                             await self._receive_line()
                     raise
             if cancel_scope.cancelled_caught:
-                outcome = f"timed out after {timeout_s:g} s and was killed"
+                failure_reason = f"timed out after {timeout_s:g} s and was killed"
             elif line is None:
-                outcome = await self._describe_exit()
+                failure_reason = await self._describe_exit()
             nursery.cancel_scope.cancel()
-        return line, outcome
+        return line, failure_reason
 
     async def _receive_line(self) -> bytes | None:
         """Read one line from the worker; return None at end of file or if the line is too long."""
         while (newline_index := self._receive_buffer.find(b"\n")) < 0:
-            chunk = await self._output.receive_some(65_536)
+            chunk = await self._stdout.receive_some(65_536)
             if not chunk or len(self._receive_buffer) > LINE_BYTES_MAX:
                 return None
             self._receive_buffer += chunk
@@ -190,11 +190,11 @@ class Worker:
 
     async def _collect_stderr(self) -> None:
         """Collect the tail of the worker's stderr, which usually has the cause of a crash."""
-        while chunk := await self._errors.receive_some(65_536):
+        while chunk := await self._stderr.receive_some(65_536):
             self._stderr_tail += chunk
             if len(self._stderr_tail) > STDERR_BYTES_MAX:
                 del self._stderr_tail[: len(self._stderr_tail) - STDERR_BYTES_MAX]
-                self._is_truncated = True
+                self._is_stderr_truncated = True
         self._stderr_closed.set()
 
     async def _describe_exit(self) -> str:
@@ -213,19 +213,19 @@ class Worker:
 
     def _last_stderr_line(self) -> str:
         """Return the last line of the worker's stderr, redacted and truncated."""
-        message = self._stderr_tail.decode(errors="replace")
-        lines = self._scrub(message, is_cut=self._is_truncated).strip().splitlines()
+        stderr_text = self._stderr_tail.decode(errors="replace")
+        lines = self._scrubber(stderr_text, is_cut=self._is_stderr_truncated).strip().splitlines()
         return to_single_line(lines[-1] if lines else "", STDERR_SHOWN_MAX).rstrip(".")
 
 
-def to_error(failure: TaskFailure, scrub: SecretScrubber) -> ProviderError:
-    sentence = to_single_line(scrub(failure.sentence), 2 * DETAIL_EXCERPT_MAX)
+def to_error(failure: TaskFailure, scrubber: SecretScrubber) -> ProviderError:
+    message = to_single_line(scrubber(failure.sentence), 2 * DETAIL_EXCERPT_MAX)
     if failure.detail:
-        detail = to_single_line(scrub(failure.detail), DETAIL_EXCERPT_MAX).rstrip(".")
-        sentence = f"{sentence.rstrip('.')}: {detail}"
+        detail = to_single_line(scrubber(failure.detail), DETAIL_EXCERPT_MAX).rstrip(".")
+        message = f"{message.rstrip('.')}: {detail}"
     if failure.kind == "temporary":
-        return ProviderTemporary(sentence, failure.retry_after_s)
-    return _ERRORS[failure.kind](sentence)
+        return ProviderTemporary(message, failure.retry_after_s)
+    return _ERROR_CLASS_BY_KIND[failure.kind](message)
 
 
 PROCESSES_MAX = 4
@@ -243,10 +243,10 @@ class WorkerPool:
     """
 
     def __init__(
-        self, provider: ProviderClass, scrub: SecretScrubber, renew: RenewCallback | None = None
+        self, provider: ProviderClass, scrubber: SecretScrubber, renew: RenewCallback | None = None
     ) -> None:
         self.provider = provider
-        self.scrub = scrub
+        self.scrubber = scrubber
         self.slots = trio.CapacityLimiter(PROCESSES_MAX)
         self._renew = renew
 
@@ -256,7 +256,7 @@ class WorkerPool:
             return False
         settings, secrets = renewal
         self.provider = replace(self.provider, settings=settings)
-        self.scrub = SecretScrubber(secrets, settings)
+        self.scrubber = SecretScrubber(secrets, settings)
         return True
 
 
@@ -286,12 +286,12 @@ class WorkerJob:
         if self._worker is not None:
             return await self._worker.run_task(task, expected, limit_s, action, writes=writes)
         try:
-            return await (await self._start()).run_task(task, expected, limit_s, action)
+            return await (await self._start_worker()).run_task(task, expected, limit_s, action)
         except (ProviderRefusal, ProviderTemporary):
             if not await self._pool.reload_settings():
                 raise
         await self.aclose()
-        return await (await self._start()).run_task(task, expected, limit_s, action)
+        return await (await self._start_worker()).run_task(task, expected, limit_s, action)
 
     async def aclose(self) -> None:
         """Stop the worker and free its slot in the pool. Safe to call more than once."""
@@ -304,9 +304,9 @@ class WorkerJob:
                 self._has_slot = False
                 self._pool.slots.release_on_behalf_of(self)
 
-    async def _start(self) -> Worker:
+    async def _start_worker(self) -> Worker:
         await self._pool.slots.acquire_on_behalf_of(self)
         self._has_slot = True
-        self._worker = worker = await Worker.start(self._pool.scrub)
+        self._worker = worker = await Worker.start(self._pool.scrubber)
         await worker.send_provider_class(self._pool.provider)
         return worker

@@ -22,7 +22,7 @@ from dnslb.providers.octodns.write_behaviour import WriteBehaviour
 
 LINE_BYTES_MAX = 16 * 1024 * 1024
 
-Kind = Literal["temporary", "refused", "conflict", "unknown"]
+FailureKind = Literal["temporary", "refused", "conflict", "unknown"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,7 +138,7 @@ class ApplyPlanResult(msgspec.Struct, frozen=True, tag="Changed"):
 class TaskFailure(msgspec.Struct, frozen=True, tag="Failed"):
     """The result of a task that failed."""
 
-    kind: Kind
+    kind: FailureKind
     sentence: str
     """dnslb's own error message, without a final period if ``detail`` follows."""
     detail: str = ""
@@ -161,7 +161,7 @@ def to_line(message: object) -> bytes:
     return msgspec.json.encode(message) + b"\n"
 
 
-def decode_line(line: bytes, kind: type[M] | Any) -> M:
-    """Decode one protocol line as ``kind``. Raises `msgspec.DecodeError` if it is invalid."""
-    message: M = msgspec.json.decode(line, type=kind)
+def decode_line(line: bytes, message_type: type[M] | Any) -> M:
+    """Decode one protocol line as ``message_type``. Raises `msgspec.DecodeError` if it is invalid."""
+    message: M = msgspec.json.decode(line, type=message_type)
     return message

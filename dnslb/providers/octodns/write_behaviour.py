@@ -32,7 +32,7 @@ class KnownClass(NamedTuple):
     """
     version: str
     """The package version whose source was examined."""
-    unless: tuple[str, str] | None = None
+    remedy: tuple[str, str] | None = None
     """A setting (key, value) that makes the class write safely, one RRset at a time."""
 
 
@@ -78,36 +78,36 @@ RISK_TEXTS: dict[WriteBehaviour, str] = {
 
 
 def check_write_behaviour(
-    name: str, writer: str, settings: Mapping[str, object], accepted_behaviour: WriteBehaviour
+    name: str, writer_class: str, settings: Mapping[str, object], accepted_behaviour: WriteBehaviour
 ) -> None:
     """Raise `ProviderRefusal` if class ``name``'s writes are riskier than ``accepted_behaviour``.
 
-    ``writer`` is the package and class that implements its ``_apply`` method.
+    ``writer_class`` is the package and class that implements its ``_apply`` method.
     """
-    info = KNOWN_CLASSES.get(writer)
-    if info is None:
+    entry = KNOWN_CLASSES.get(writer_class)
+    if entry is None:
         if accepted_behaviour != "zone":
-            package, _, kind = writer.partition(".")
+            package, _, cls_name = writer_class.partition(".")
             raise ProviderRefusal(
                 f"dnslb does not know how {name} writes; it might rewrite whole zones and lose "
-                f"concurrent changes. Review {kind}._apply in the package {package}. To accept "
+                f"concurrent changes. Review {cls_name}._apply in the package {package}. To accept "
                 'the risk, set dnslb-accept-writes = "zone" in [octodns]'
             )
         return
-    if info.behaviour is None:
+    if entry.behaviour is None:
         raise ProviderRefusal(
             f"{name} is not supported: it treats the target zone as empty and would wipe it; "
             'for zone files, use provider = "file"'
         )
-    if WRITE_BEHAVIOURS.index(info.behaviour) <= WRITE_BEHAVIOURS.index(accepted_behaviour):
+    if WRITE_BEHAVIOURS.index(entry.behaviour) <= WRITE_BEHAVIOURS.index(accepted_behaviour):
         return
     hint = ""
-    if info.unless is not None:
-        key, value = info.unless
+    if entry.remedy is not None:
+        key, value = entry.remedy
         if settings.get(key) == value:
             return
         hint = f' Setting {key} = "{value}" in [octodns] avoids this.'
     raise ProviderRefusal(
-        f"{name} {RISK_TEXTS[info.behaviour]}.{hint} To accept the risk, set dnslb-accept-writes "
-        f'= "{info.behaviour}" in [octodns]'
+        f"{name} {RISK_TEXTS[entry.behaviour]}.{hint} To accept the risk, set dnslb-accept-writes "
+        f'= "{entry.behaviour}" in [octodns]'
     )

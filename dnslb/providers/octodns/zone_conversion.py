@@ -12,7 +12,7 @@ from dnslb.providers.common.cname import stored_target
 from dnslb.providers.common.service_zone import ServiceRecord, ZoneContents
 
 
-def to_contents(octo_zone: Any, zone: str, names: Collection[str]) -> ZoneContents:
+def to_zone_contents(octo_zone: Any, zone: str, names: Collection[str]) -> ZoneContents:
     """Extract the records at ``names`` from ``octo_zone``, an octodns.zone.Zone."""
     records: list[ServiceRecord] = []
     blockers: dict[str, Blocker] = {}

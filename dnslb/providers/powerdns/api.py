@@ -47,7 +47,7 @@ class ApiRRset(msgspec.Struct, frozen=True):
     records: tuple[ApiRecordContent, ...] = ()
 
     @property
-    def enabled(self) -> list[str]:
+    def values(self) -> list[str]:
         """The contents of the records that PowerDNS serves."""
         return [record.content for record in self.records if not record.disabled]
 
@@ -143,7 +143,7 @@ class PowerDnsApi:
         )
         return msgspec.structs.replace(api_zone, rrsets=rrsets)
 
-    async def search(self, zone_id: str, name: str) -> list[SearchResult] | None:
+    async def search_records(self, zone_id: str, name: str) -> list[SearchResult] | None:
         """Return all records at ``name``, disabled ones too; None if the result was truncated."""
         # In a search, "*" matches any text and "?" one character.
         query = {"q": name.replace("*", "?"), "object_type": "record", "max": SEARCH_RESULTS_MAX}
@@ -153,7 +153,7 @@ class PowerDnsApi:
             return None
         return [hit for hit in hits if hit.zone_id == zone_id and normalize_name(hit.name) == name]
 
-    async def metadata(self, zone: ApiZone) -> Mapping[str, str] | None:
+    async def read_metadata(self, zone: ApiZone) -> Mapping[str, str] | None:
         """Return the first value of each kind of metadata; None if access is denied."""
         path, action = f"{SERVER}/zones/{zone.id}/metadata", f"reading the metadata of {zone.name}"
         entries = await self._read_if_allowed(path, action, tuple[_Metadata, ...])
@@ -190,9 +190,9 @@ class PowerDnsApi:
         settings = await self._read_if_allowed(path, action, tuple[_Setting, ...])
         return {setting.name: setting.value for setting in settings or ()}
 
-    async def _read_if_allowed(self, path: str, action: str, kind: type[T]) -> T | None:
+    async def _read_if_allowed(self, path: str, action: str, response_type: type[T]) -> T | None:
         """GET ``path``; return None if refused, since a proxy may limit a key to records."""
         try:
-            return await self._api.read(path, action, kind)
+            return await self._api.read(path, action, response_type)
         except ProviderRefusal:
             return None

@@ -70,7 +70,7 @@ class PowerDnsService:
         # The host names of each zone's name servers, as of its last read.
         self.name_servers: dict[str, tuple[str, ...]] = {}
         # Whether each zone was a primary zone at its last read.
-        self.is_primary: dict[str, bool] = {}
+        self.is_primary_by_zone: dict[str, bool] = {}
         self.key, self.key_file = key, key_file
         self._api = PowerDnsApi(
             http_api.JsonApi(
@@ -117,9 +117,9 @@ class PowerDnsService:
             ServiceRecord(name, rrset.type, rrset.ttl, content)
             for rrset in reading.zone.rrsets
             if (name := normalize_name(rrset.name)) in names or name == zone
-            for content in rrset.enabled
+            for content in rrset.values
         ]
-        self.is_primary[zone] = reading.zone.is_primary
+        self.is_primary_by_zone[zone] = reading.zone.is_primary
         self.name_servers[zone] = tuple(
             normalize_name(r.value) for r in records if r.rtype == "NS" and r.name == zone
         )
@@ -127,8 +127,8 @@ class PowerDnsService:
             records,
             len(reading.zone.rrsets),
             refused=reading.name_blockers,
-            basis=reading.zone,
-            unready=zone_blocker,
+            service_data=reading.zone,
+            blocker=zone_blocker,
             wildcards=reading.wildcards,
             no_cname=reading.cname_blockers,
         )
@@ -149,10 +149,10 @@ class PowerDnsService:
 
     async def change(self, zone: str, contents: ZoneContents, edits: Sequence[RRsetEdit]) -> None:
         """Make the edits in one transaction, and have the secondary servers notified."""
-        read = contents.basis
+        read = contents.service_data
         assert isinstance(read, ApiZone)
-        stored = {(normalize_name(rrset.name), rrset.type): rrset for rrset in read.rrsets}
-        await self._api.patch(read, [_patch_entry(edit, stored.get(edit.key)) for edit in edits])
+        rrsets = {(normalize_name(rrset.name), rrset.type): rrset for rrset in read.rrsets}
+        await self._api.patch(read, [_patch_entry(edit, rrsets.get(edit.key)) for edit in edits])
         if not read.is_primary:
             return
         await self._notify(read)
@@ -188,15 +188,15 @@ def _patch_entry(edit: RRsetEdit, old_rrset: ApiRRset | None) -> dict[str, objec
         # Keep the disabled records, except those whose address is now published: PowerDNS rejects
         # duplicates.
         records += [
-            one
-            for one in old_rrset.records
-            if one.disabled and (address_of(one.content, rtype) or one.content) not in values
+            rr
+            for rr in old_rrset.records
+            if rr.disabled and (address_of(rr.content, rtype) or rr.content) not in values
         ]
         ttl = edit.ttl if edit.values else old_rrset.ttl
-    change: dict[str, object] = {"name": f"{name}.", "type": rtype, "changetype": "DELETE"}
+    patch_entry: dict[str, object] = {"name": f"{name}.", "type": rtype, "changetype": "DELETE"}
     if records:
-        change |= {"changetype": "REPLACE", "ttl": ttl, "records": records}
-    return change
+        patch_entry |= {"changetype": "REPLACE", "ttl": ttl, "records": records}
+    return patch_entry
 
 
 class PowerDnsProvider(ServiceProvider, features.NameServers, features.ZoneTransfers):
@@ -213,7 +213,7 @@ class PowerDnsProvider(ServiceProvider, features.NameServers, features.ZoneTrans
 
     def is_transferred(self, zone: str) -> bool:
         """Return whether the zone was a primary zone at its last read."""
-        return self.service.is_primary.get(zone, False)
+        return self.service.is_primary_by_zone.get(zone, False)
 
     async def name_servers(self, zone: str) -> tuple[str, ...]:
         """Return the host names of the zone's name servers, reading the zone only if not cached."""

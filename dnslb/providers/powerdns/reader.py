@@ -41,8 +41,8 @@ MALFORMED_STATUSES = (422, 500)
 """The HTTP statuses that PowerDNS 5 and 4, respectively, return for an unparsable stored record."""
 UNREADABLE_VALUE = "(unreadable)"
 """A placeholder for records that PowerDNS cannot return, so that they never count as absent."""
-_ZONE_WIDE_TYPES = ("SOA", "NS", "DNAME")
-_NAME_TYPES = ("A", "AAAA", "CNAME", "ALIAS", "LUA")
+_ZONE_WIDE_RTYPES = ("SOA", "NS", "DNAME")
+_PER_NAME_RTYPES = ("A", "AAAA", "CNAME", "ALIAS", "LUA")
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,8 +58,8 @@ class PowerDnsReading:
     """Names at which a malformed or disabled record would make PowerDNS reject a CNAME."""
 
 
-async def gather_by_name(names: Iterable[str], call: Callable[[str], Awaitable[T]]) -> dict[str, T]:
-    """Run ``call`` for each name with limited concurrency, and return the results by name.
+async def gather_by_name(names: Iterable[str], func: Callable[[str], Awaitable[T]]) -> dict[str, T]:
+    """Run ``func`` for each name with limited concurrency, and return the results by name.
 
     The first error cancels the other calls and is raised.
     """
@@ -67,13 +67,13 @@ async def gather_by_name(names: Iterable[str], call: Callable[[str], Awaitable[T
     results: dict[str, T] = {}
     errors: list[ProviderError] = []
 
-    async def worker(scope: trio.CancelScope) -> None:
+    async def worker(cancel_scope: trio.CancelScope) -> None:
         try:
             for name in remaining_names:
-                results[name] = await call(name)
+                results[name] = await func(name)
         except ProviderError as error:
             errors.append(error)
-            scope.cancel()
+            cancel_scope.cancel()
 
     async with trio.open_nursery() as nursery:
         for _ in range(PARALLEL_CALLS_MAX):
@@ -124,25 +124,25 @@ class PowerDnsZoneReader:
     ) -> PowerDnsReading:
         marker = marker_name(self._zone)
         query_names = {*names, self._zone} - {marker}
-        found = await gather_by_name(query_names, self._read_name)
-        absent = (name for name in query_names if not any(rrset.enabled for rrset in found[name]))
+        by_name = await gather_by_name(query_names, self._read_name)
+        absent = (name for name in query_names if not any(rrset.values for rrset in by_name[name]))
         wildcards = {wildcard for name in absent for wildcard in wildcards_above(name, self._zone)}
-        found |= await gather_by_name(wildcards - query_names, self._read_name)
+        by_name |= await gather_by_name(wildcards - query_names, self._read_name)
         if not shows_disabled:
-            found |= await gather_by_name(
-                query_names & {*names}, lambda name: self._add_disabled_records(name, found[name])
+            by_name |= await gather_by_name(
+                query_names & {*names}, lambda name: self._add_disabled_records(name, by_name[name])
             )
         # Read the ownership marker last, so that it is as fresh as possible when a write follows.
         zone = await self._api.zone(self._id, self._zone, marker)
-        found[marker] = zone.rrsets
+        by_name[marker] = zone.rrsets
         if not shows_disabled:
-            found[marker] = await self._add_disabled_records(marker, zone.rrsets)
+            by_name[marker] = await self._add_disabled_records(marker, zone.rrsets)
             if (blocker := self._name_blockers.get(marker)) is not None:
                 # Fail the whole read if the ownership marker's disabled records cannot be listed.
                 # The PowerDNS backend may not support searching at all, and any name with only
                 # disabled records would then look empty.
                 raise ProviderTemporary(f"PowerDNS cannot return {self._zone}: {blocker}")
-        rrsets = tuple(rrset for name_rrsets in found.values() for rrset in name_rrsets)
+        rrsets = tuple(rrset for name_rrsets in by_name.values() for rrset in name_rrsets)
         return self._build_reading(msgspec.structs.replace(zone, rrsets=rrsets), names)
 
     async def _read_name(self, name: str) -> tuple[ApiRRset, ...]:
@@ -158,9 +158,9 @@ class PowerDnsZoneReader:
             f"run 'pdnsutil check-zone {self._zone}' and delete that record",
         )
         rrsets: list[ApiRRset] = []
-        for rtype in _ZONE_WIDE_TYPES:
+        for rtype in _ZONE_WIDE_RTYPES:
             rrsets += (await self._api.zone(self._id, self._zone, name, rtype)).rrsets
-        for rtype in _NAME_TYPES:
+        for rtype in _PER_NAME_RTYPES:
             if result := await unless_malformed(self._api.zone(self._id, self._zone, name, rtype)):
                 rrsets += result.rrsets
             else:
@@ -176,9 +176,9 @@ class PowerDnsZoneReader:
         If PowerDNS cannot list those records, mark the name as not writable and return ``rrsets``
         unchanged.
         """
-        hits = await unless_malformed(self._api.search(self._id, name))
+        hits = await unless_malformed(self._api.search_records(self._id, name))
         enabled = {(hit.type, hit.content) for hit in hits or () if not hit.disabled}
-        if hits is None or enabled != {(rrset.type, c) for rrset in rrsets for c in rrset.enabled}:
+        if hits is None or enabled != {(rrset.type, c) for rrset in rrsets for c in rrset.values}:
             self._block_name(name, f"PowerDNS cannot list the disabled records of {name}")
             return rrsets
         by_type = {rrset.type: rrset for rrset in rrsets}
@@ -192,13 +192,13 @@ class PowerDnsZoneReader:
         return tuple(by_type.values())
 
     def _block_name(self, name: str, cause: str) -> None:
-        fix = f"run 'pdnsutil check-zone {self._zone}' and correct the malformed records"
-        self._name_blockers.setdefault(name, Blocker(cause, fix))
+        advice = f"run 'pdnsutil check-zone {self._zone}' and correct the malformed records"
+        self._name_blockers.setdefault(name, Blocker(cause, advice))
 
     def _build_reading(self, zone: ApiZone, names: Collection[str]) -> PowerDnsReading:
         if not zone.rrsets:
             raise ProviderTemporary(f"PowerDNS returned an invalid response for {self._zone}")
-        served_keys = ((normalize_name(r.name), r.type) for r in zone.rrsets if r.enabled)
+        served_keys = ((normalize_name(r.name), r.type) for r in zone.rrsets if r.values)
         record_names = {*names} - {marker_name(self._zone)}
         for rrset in zone.rrsets:
             if rrset.type == CNAME and any(record.disabled for record in rrset.records):

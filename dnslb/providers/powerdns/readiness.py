@@ -70,12 +70,12 @@ async def check_zone(api: PowerDnsApi, zone: ApiZone, settings_age_s_max: float)
 async def _check_signing(api: PowerDnsApi, zone: ApiZone, settings_age_s_max: float) -> None:
     """Raise `ProviderRefusal` if a write would break DNSSEC validation."""
     name = normalize_name(zone.name)
-    metadata = await api.metadata(zone)
+    metadata = await api.read_metadata(zone)
     if metadata is None:
         # The zone's metadata is unavailable, so look for stored RRSIG records instead. PowerDNS
         # never stores the signatures that it makes itself, so such records mean that the zone is
         # presigned.
-        is_presigned = any(rrset.type == "RRSIG" and rrset.enabled for rrset in zone.rrsets)
+        is_presigned = any(rrset.type == "RRSIG" and rrset.values for rrset in zone.rrsets)
     else:
         is_presigned = metadata.get("PRESIGNED") == "1"
     if is_presigned:
@@ -104,33 +104,33 @@ async def variant_blockers(
     version = await api.major_version.get(VERSION_AGE_S_MAX)
     if version is not None and version < 5:
         return {}
-    holders: dict[RRsetKey, list[str]] = {}
+    variants: dict[RRsetKey, list[str]] = {}
     for variant, zone_id in sorted(_variants(await api.zones.get(LISTING_AGE_S_MAX), zone).items()):
         names = {key.name for key in keys if is_within(key.name, variant.partition("..")[0])}
         rrsets = await _read_variant(api, zone_id, variant, names)
-        for key in {RRsetKey(normalize_name(r.name), r.type) for r in rrsets if r.enabled}:
-            holders.setdefault(key, []).append(variant)
+        for key in {RRsetKey(normalize_name(r.name), r.type) for r in rrsets if r.values}:
+            variants.setdefault(key, []).append(variant)
     return {
         key: Blocker(
             "this name also has records in a zone variant "
-            f"({', '.join(holders[key])}). dnslb does not update variants, so clients in those "
+            f"({', '.join(variants[key])}). dnslb does not update variants, so clients in those "
             "PowerDNS views would get no failover",
             "make this name a CNAME to a name in a zone without variants, and let dnslb "
             "manage that name instead",
         )
         for key in keys
-        if key in holders
+        if key in variants
     }
 
 
-def _variants(zones: Mapping[str, str], zone: str) -> dict[str, str]:
+def _variants(zone_ids_by_name: Mapping[str, str], zone: str) -> dict[str, str]:
     """Return the API id of each variant of ``zone`` or of a subzone, by variant name.
 
     A variant is a copy of a zone for a PowerDNS view, named like ``example.org..internal``.
     """
     return {
         name: zone_id
-        for name, zone_id in zones.items()
+        for name, zone_id in zone_ids_by_name.items()
         if ".." in name and is_within(name.partition("..")[0], zone)
     }
 
@@ -144,8 +144,8 @@ async def _read_variant(
     Returns an empty list if the variant has been deleted.
     """
     try:
-        if len(names) > NAMES_MAX and (whole := await unless_malformed(api.zone(zone_id, variant))):
-            return list(whole.rrsets)
+        if len(names) > NAMES_MAX and (resp := await unless_malformed(api.zone(zone_id, variant))):
+            return list(resp.rrsets)
         zones_by_name = await gather_by_name(names, partial(api.zone, zone_id, variant))
     except ProviderRefusal as refusal:
         if http_api.http_status_of(refusal) != 404:

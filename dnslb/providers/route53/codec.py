@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 from xml.etree import ElementTree as Xml
 
-_NAMESPACE = "https://route53.amazonaws.com/doc/2013-04-01/"
+_XML_NAMESPACE = "https://route53.amazonaws.com/doc/2013-04-01/"
 SIMPLE_FIELDS = frozenset({"Name", "Type", "TTL", "ResourceRecords"})
 """The fields of a record set with simple routing.
 
@@ -25,7 +25,7 @@ class HostedZone(NamedTuple):
     id: str
     name: str
     is_private: bool
-    size: int
+    set_count: int
     """The number of record sets."""
 
 
@@ -38,7 +38,7 @@ class RecordSet(NamedTuple):
     values: tuple[str, ...]
     extra_fields: tuple[str, ...] = ()
     """The names of the fields that a simple record set does not have, such as ``Weight``."""
-    alias: str = ""
+    alias_target: str = ""
     """The target, if this is an alias record."""
 
 
@@ -53,7 +53,7 @@ def unescape_name(text: str) -> str:
     return re.sub(r"\\(?!056)([0-7]{3})", lambda found: chr(int(found[1], 8)), name)
 
 
-def parse(body: bytes, root_tag: str = "") -> Xml.Element:
+def parse_xml(body: bytes, root_tag: str = "") -> Xml.Element:
     """Parse a response whose root must be ``root_tag``, if given, and drop the XML namespaces."""
     try:
         root = Xml.fromstring(body)
@@ -78,15 +78,15 @@ def _children(parent: Xml.Element, tag: str) -> list[Xml.Element]:
     return list(element)
 
 
-def _next_page_query(page: Xml.Element, tags: Mapping[str, str]) -> dict[str, str]:
+def _next_page_query(page: Xml.Element, tags_by_parameter: Mapping[str, str]) -> dict[str, str]:
     """Return the query for the page after ``page``; empty after the last page.
 
-    ``tags`` maps each query parameter to its XML element. The first one is required.
+    ``tags_by_parameter`` maps each query parameter to its XML element. The first one is required.
     """
     if _text(page, "IsTruncated").lower() == "false":
         return {}
-    _text(page, next(iter(tags.values())))
-    return {key: text for key, tag in tags.items() if (text := page.findtext(tag))}
+    _text(page, next(iter(tags_by_parameter.values())))
+    return {key: text for key, tag in tags_by_parameter.items() if (text := page.findtext(tag))}
 
 
 def _zone(element: Xml.Element) -> HostedZone:
@@ -100,24 +100,24 @@ def _zone(element: Xml.Element) -> HostedZone:
 
 def parse_zone(body: bytes) -> HostedZone:
     """Parse the response to GetHostedZone."""
-    if (element := parse(body, "GetHostedZoneResponse").find("HostedZone")) is None:
+    if (element := parse_xml(body, "GetHostedZoneResponse").find("HostedZone")) is None:
         raise ValueError("HostedZone is missing")
     return _zone(element)
 
 
 def parse_zones(body: bytes) -> tuple[list[HostedZone], dict[str, str]]:
     """Parse a page of ListHostedZones into its zones and the query for the next page."""
-    page = parse(body, "ListHostedZonesResponse")
+    page = parse_xml(body, "ListHostedZonesResponse")
     zones = [_zone(element) for element in _children(page, "HostedZones")]
     return zones, _next_page_query(page, {"marker": "NextMarker"})
 
 
 def parse_record_sets(body: bytes) -> tuple[list[RecordSet], dict[str, str]]:
     """Parse a page of ListResourceRecordSets into its sets and the query for the next page."""
-    page = parse(body, "ListResourceRecordSetsResponse")
+    page = parse_xml(body, "ListResourceRecordSetsResponse")
     record_sets = [_record_set(element) for element in _children(page, "ResourceRecordSets")]
-    tags = {key: f"NextRecord{key.title()}" for key in ("name", "type", "identifier")}
-    return record_sets, _next_page_query(page, tags)
+    tags_by_parameter = {key: f"NextRecord{key.title()}" for key in ("name", "type", "identifier")}
+    return record_sets, _next_page_query(page, tags_by_parameter)
 
 
 def _record_set(element: Xml.Element) -> RecordSet:
@@ -137,30 +137,30 @@ def _record_set(element: Xml.Element) -> RecordSet:
 
 def parse_error(body: bytes) -> tuple[str, str]:
     """Return the code and the message of an error response."""
-    root = parse(body)
+    root = parse_xml(body)
     # InvalidChangeBatch may come as the root element, with one message for each failed change.
     code = root.findtext(".//Code") or (root.tag if root.tag == "InvalidChangeBatch" else "")
     return code, " ".join(element.text or "" for element in root.iter("Message"))
 
 
-def change_batch(changes: Iterable[tuple[str, RecordSet]]) -> bytes:
+def encode_change_batch(changes: Iterable[tuple[str, RecordSet]]) -> bytes:
     """Return the body of ChangeResourceRecordSets for pairs of an action and a simple set."""
-    root = Xml.Element("ChangeResourceRecordSetsRequest", xmlns=_NAMESPACE)
-    changes_element = _add(_add(root, "ChangeBatch"), "Changes")
+    root = Xml.Element("ChangeResourceRecordSetsRequest", xmlns=_XML_NAMESPACE)
+    changes_element = _add_child(_add_child(root, "ChangeBatch"), "Changes")
     for action, record_set in changes:
-        change = _add(changes_element, "Change")
-        _add(change, "Action", action)
-        rrset = _add(change, "ResourceRecordSet")
-        _add(rrset, "Name", escape_name(record_set.name))
-        _add(rrset, "Type", record_set.rtype)
-        _add(rrset, "TTL", str(record_set.ttl))
-        records = _add(rrset, "ResourceRecords")
+        change = _add_child(changes_element, "Change")
+        _add_child(change, "Action", action)
+        rrset = _add_child(change, "ResourceRecordSet")
+        _add_child(rrset, "Name", escape_name(record_set.name))
+        _add_child(rrset, "Type", record_set.rtype)
+        _add_child(rrset, "TTL", str(record_set.ttl))
+        records = _add_child(rrset, "ResourceRecords")
         for value in record_set.values:
-            _add(_add(records, "ResourceRecord"), "Value", value)
+            _add_child(_add_child(records, "ResourceRecord"), "Value", value)
     return Xml.tostring(root, encoding="unicode").encode()
 
 
-def _add(parent: Xml.Element, tag: str, text: str | None = None) -> Xml.Element:
+def _add_child(parent: Xml.Element, tag: str, text: str | None = None) -> Xml.Element:
     child = Xml.SubElement(parent, tag)
     child.text = text
     return child

@@ -23,7 +23,7 @@ from dnslb.providers.route53.signing_region import signing_region
 log = logging.getLogger(__name__)
 
 FETCH_TIMEOUT_S = 15.0
-REFRESH_S_MAX = 1.0
+REFRESH_WAIT_S_MAX = 1.0
 """The longest wait for new credentials while the current ones are still valid."""
 VALIDITY_S_MIN = 10
 """Credentials that expire sooner than this count as expired."""
@@ -41,7 +41,7 @@ class NoCredentials(ProviderTemporary):
 class FoundCredentials(NamedTuple):
     """The result of a search in the AWS credential chain."""
 
-    method: str
+    source: str
     """botocore's name for the source, such as "env" or "iam-role"."""
     access_key: str
     secret_key: str
@@ -64,7 +64,7 @@ class _IssuedCredentials(NamedTuple):
         )
 
 
-def _describe(error: BaseException) -> str:
+def _describe_credential_error(error: BaseException) -> str:
     """Return why a credential source failed, without a command's output, which may hold secrets."""
     if getattr(error, "kwargs", {}).get("provider") == "custom-process":
         return (
@@ -76,10 +76,10 @@ def _describe(error: BaseException) -> str:
 
 def _reword_refresh_warning(record: logging.LogRecord) -> bool:
     """Replace botocore's warning about a failed refresh, which quotes the error, with our own."""
-    details = (*(record.exc_info or ()), *(record.args or ()))
-    if error := next((detail for detail in details if isinstance(detail, BaseException)), None):
+    log_values = (*(record.exc_info or ()), *(record.args or ()))
+    if error := next((detail for detail in log_values if isinstance(detail, BaseException)), None):
         record.msg = "could not refresh the AWS credentials; DNS updates stop if they expire: %s"
-        record.args, record.exc_info = (_describe(error),), None
+        record.args, record.exc_info = (_describe_credential_error(error),), None
     return True
 
 
@@ -89,17 +89,17 @@ logging.getLogger("botocore.credentials").addFilter(_reword_refresh_warning)
 class AwsCredentials:
     """Implements `RequestSigner` with the standard AWS credential chain.
 
-    ``profile`` selects a profile of the AWS configuration files. ``file`` replaces those files
-    and the key in the environment. ``mask`` receives each secret, so that it can be hidden in logs.
-    Raises `ConfigError` if botocore is not installed.
+    ``profile`` selects a profile of the AWS configuration files. ``credentials_file`` replaces
+    those files and the key in the environment. ``mask_secret`` receives each secret, so that it can
+    be hidden in logs. Raises `ConfigError` if botocore is not installed.
     """
 
     def __init__(
         self,
         url: str,
         profile: str | None = None,
-        mask: Callable[[str], None] = lambda _: None,
-        file: Path | None = None,
+        mask_secret: Callable[[str], None] = lambda _: None,
+        credentials_file: Path | None = None,
     ) -> None:
         if find_spec("botocore") is None:
             raise ConfigError(
@@ -108,9 +108,9 @@ class AwsCredentials:
             )
         self._url = url
         # botocore ignores a key in the environment if it is given a profile.
-        self._profile = profile or ("default" if file else None)
-        self._file = file
-        self._mask = mask
+        self._profile = profile or ("default" if credentials_file else None)
+        self._file = credentials_file
+        self._mask_secret = mask_secret
         self._credentials: _IssuedCredentials | None = None
         self._first_lookup_lock = trio.Lock()
         self._thread_limiter = trio.CapacityLimiter(THREADS_MAX)
@@ -119,7 +119,7 @@ class AwsCredentials:
         keys = (await self._get_credentials()).keys
         secrets = tuple(filter(None, (keys.access_key, keys.secret_key, keys.token)))
         for secret in secrets:
-            self._mask(secret)
+            self._mask_secret(secret)
         from botocore.auth import SigV4Auth  # noqa: PLC0415 - lazy: an optional dependency
         from botocore.awsrequest import AWSRequest  # noqa: PLC0415
 
@@ -128,7 +128,7 @@ class AwsCredentials:
         signature = request.headers["Authorization"].rpartition("Signature=")[2]
         return Authorization(dict(request.headers), secrets, signature)
 
-    async def find(self) -> FoundCredentials:
+    async def find_credentials(self) -> FoundCredentials:
         """Return the current credentials and their source. Raises `ProviderError`."""
         source, keys = await self._get_credentials()
         return FoundCredentials(source.method, keys.access_key, keys.secret_key, bool(keys.token))
@@ -136,7 +136,7 @@ class AwsCredentials:
     def renew(self) -> None:
         """Search for credentials again, because AWS has rejected the current ones. This blocks."""
         try:
-            self._fetch(search_again=True)
+            self._fetch_credentials(search_again=True)
         except ProviderError as error:
             log.warning("could not reload the AWS credentials; keeping the old ones: %s", error)
 
@@ -159,7 +159,7 @@ class AwsCredentials:
         if self._thread_limiter.borrowed_tokens:
             return  # An earlier request has started a refresh.
         try:
-            with trio.move_on_after(REFRESH_S_MAX):
+            with trio.move_on_after(REFRESH_WAIT_S_MAX):
                 await self._fetch_in_thread()
         except ProviderError as error:
             log.warning(
@@ -170,17 +170,17 @@ class AwsCredentials:
 
     async def _fetch_in_thread(self) -> _IssuedCredentials:
         return await trio.to_thread.run_sync(
-            self._fetch, abandon_on_cancel=True, limiter=self._thread_limiter
+            self._fetch_credentials, abandon_on_cancel=True, limiter=self._thread_limiter
         )
 
-    def _fetch(self, *, search_again: bool = False) -> _IssuedCredentials:
+    def _fetch_credentials(self, *, search_again: bool = False) -> _IssuedCredentials:
         """Return the current credentials; ``search_again`` searches the chain first. Blocks."""
         from botocore.exceptions import ConfigParseError, ProfileNotFound  # noqa: PLC0415 - lazy
 
         source = None if search_again or self._credentials is None else self._credentials.source
         try:
             signing_region(self._url)  # The first call reads files, so make it in this thread.
-            source = source or self._session().get_credentials()
+            source = source or self._create_session().get_credentials()
             frozen_keys = source and source.get_frozen_credentials()
         except ConfigParseError as error:
             # Hide the cause, which quotes the invalid line and may thus contain the secret key.
@@ -201,7 +201,7 @@ class AwsCredentials:
         except Exception as error:  # noqa: BLE001 - the cause is hidden, as it may hold secrets
             # Credential sources also raise OSError, RuntimeError and errors of JSON parsing.
             raise ProviderTemporary(
-                f"cannot get AWS credentials for Route 53: {_describe(error)}"
+                f"cannot get AWS credentials for Route 53: {_describe_credential_error(error)}"
             ) from None
         if frozen_keys is None:
             raise NoCredentials(
@@ -212,7 +212,7 @@ class AwsCredentials:
         self._credentials = credentials = _IssuedCredentials(source, frozen_keys)
         return credentials
 
-    def _session(self) -> Any:
+    def _create_session(self) -> Any:
         from botocore.session import Session  # noqa: PLC0415 - lazy: an optional dependency
 
         session = Session(profile=self._profile)

@@ -29,9 +29,9 @@ from dnslb.providers.common.call_budget import CallBudget
 from dnslb.providers.common.http_dump import DumpCallback
 from dnslb.providers.common.readiness_trial import block_names
 from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord
-from dnslb.providers.hosted.api import Batch, Listing
+from dnslb.providers.hosted.api import Batch, ZoneListing
 from dnslb.providers.hosted.provider import HostedProvider
-from dnslb.providers.hosted.zone_choice import SIDE_CHECK_S_MAX, CandidateZone, refresh_on_error
+from dnslb.providers.hosted.zone_choice import OPTIONAL_CHECK_S_MAX, CandidateZone, refresh_on_error
 from dnslb.providers.route53 import codec
 from dnslb.providers.route53.codec import RecordSet
 from dnslb.providers.route53.credentials import AwsCredentials
@@ -39,7 +39,7 @@ from dnslb.providers.route53.zones import HostedZones, iam_advice, to_listing
 
 log = logging.getLogger(__name__)
 
-RATE_LIMIT, AVERAGE_LIMIT = RateLimit(5, 1.0), RateLimit(50, 10.0)
+RATE_LIMIT, AVERAGE_RATE_LIMIT = RateLimit(5, 1.0), RateLimit(50, 10.0)
 """Route 53's rate limit per account, and the same rate over a longer window, which is used to pace
 routine work.
 """
@@ -65,7 +65,7 @@ _CREDENTIAL_ADVICE = {
 }
 
 
-def _diagnose(response: ClientResponse) -> http_api.Diagnosis:
+def _diagnose_error(response: ClientResponse) -> http_api.Diagnosis:
     try:
         code, message = codec.parse_error(response.body)
     except ValueError:
@@ -106,36 +106,36 @@ class Route53Api(HostedZones):
             credentials,
             media_type="application/xml",
             renew=credentials.renew,
-            diagnose=_diagnose,
+            diagnose=_diagnose_error,
             budget=CallBudget(self.name, limit),
             dump=dump,
             clock=clock,
         )
         super().__init__(http, zone_ids)
 
-    async def read_zone(self, zone: str) -> Listing:
-        record_sets, _, calls = await self._record_sets(await self.hosted_zone(zone))
+    async def read_zone(self, zone: str) -> ZoneListing:
+        record_sets, _, call_count = await self._read_rrsets(await self.hosted_zone(zone))
         if not any((rrset.name, rrset.rtype) == (zone, "SOA") for rrset in record_sets):
             raise self._http.invalid_response(f"reading {zone}", "the SOA record is missing")
-        self._hosted_zones[zone] = self._hosted_zones[zone]._replace(size=len(record_sets))
-        return to_listing(record_sets, calls)
+        self._hosted_zones[zone] = self._hosted_zones[zone]._replace(set_count=len(record_sets))
+        return to_listing(record_sets, call_count)
 
-    async def read_name(self, zone: str, name: str) -> Listing:
+    async def read_name(self, zone: str, name: str) -> ZoneListing:
         """Read ``name``. Route 53 cannot filter, so the names that follow it are returned too."""
-        rrsets, next_name, calls = await self._record_sets(await self.hosted_zone(zone), name)
-        return to_listing([rrset for rrset in rrsets if rrset.name != next_name], calls)
+        rrsets, next_name, call_count = await self._read_rrsets(await self.hosted_zone(zone), name)
+        return to_listing([rrset for rrset in rrsets if rrset.name != next_name], call_count)
 
     def batch_share(self, edit: RRsetEdit) -> float:
         values = [
-            value for rrset in (*_as_read(edit.present), *_new_sets(edit)) for value in rrset.values
+            value for rrset in (*_to_sets(edit.old_rrs), *_new_sets(edit)) for value in rrset.values
         ]
         return max(len(values) / BATCH_VALUES_MAX, sum(map(len, values)) / BATCH_CHARACTERS_MAX)
 
     async def send(self, batch: Batch) -> None:
         # Delete first, because a CNAME and addresses must not meet at one name.
-        old = [rrset for edit in batch.edits for rrset in _as_read(edit.present)]
+        old = [rrset for edit in batch.edits for rrset in _to_sets(edit.old_rrs)]
         new = [rrset for edit in batch.edits for rrset in _new_sets(edit)]
-        guards = _as_read(batch.condition)
+        guards = _to_sets(batch.condition)
         await self._change(batch.zone, f"updating {batch.zone}", [*guards, *old], [*guards, *new])
 
     async def _change(
@@ -146,22 +146,22 @@ class Route53Api(HostedZones):
         creations: Sequence[RecordSet] = (),
     ) -> None:
         zone_id = (await self.hosted_zone(zone)).id
-        keys = list(dict.fromkeys(f"{one.name} {one.rtype}" for one in (*deletions, *creations)))
+        keys = list(dict.fromkeys(f"{rr.name} {rr.rtype}" for rr in (*deletions, *creations)))
         key_summary = join_limited(keys, 4)
         resource = f"on hostedzone/{zone_id} for {key_summary}, with the actions CREATE and DELETE"
         advice = iam_advice("ChangeResourceRecordSets", resource)
-        changes = [*(("DELETE", one) for one in deletions), *(("CREATE", one) for one in creations)]
+        changes = [*(("DELETE", rr) for rr in deletions), *(("CREATE", rr) for rr in creations)]
         path = f"/2013-04-01/hostedzone/{zone_id}/rrset/"
         async with refresh_on_error(partial(self.zones_named, zone)):
             body = await self._http.call(
-                "POST", path, action, codec.change_batch(changes), advice=advice
+                "POST", path, action, codec.encode_change_batch(changes), advice=advice
             )
         try:
-            codec.parse(body, "ChangeResourceRecordSetsResponse")
+            codec.parse_xml(body, "ChangeResourceRecordSetsResponse")
         except ValueError as error:
             raise self._http.invalid_response(action, error, writes=True) from error
 
-    async def try_permission(self, zone: str, keys: Sequence[tuple[str, str]]) -> None:
+    async def check_write_permission(self, zone: str, keys: Sequence[tuple[str, str]]) -> None:
         """Raise `ProviderError` unless IAM allows changes of these names and types.
 
         The request deletes records that do not exist. Route 53 rejects it as invalid, but only
@@ -180,7 +180,7 @@ class Route53Api(HostedZones):
         await self._http.aclose()
 
 
-def _as_read(records: Iterable[ServiceRecord]) -> list[RecordSet]:
+def _to_sets(records: Iterable[ServiceRecord]) -> list[RecordSet]:
     """Return the record sets that ``records`` were read from."""
     return list(dict.fromkeys(r.raw for r in records if isinstance(r.raw, RecordSet)))
 
@@ -205,14 +205,14 @@ class Route53Provider(
     """The DNS provider for Amazon Route 53."""
 
     def __init__(self, api: Route53Api, owner_id: str, clock: Clock | None = None) -> None:
-        super().__init__(api, owner_id, AVERAGE_LIMIT, clock=clock)
+        super().__init__(api, owner_id, AVERAGE_RATE_LIMIT, clock=clock)
         self._route53 = api
         self._is_undelegated: dict[str, bool] = {}
-        self._endpoints: Mapping[str, Collection[str]] = {}
+        self._addresses_by_name: Mapping[str, Collection[str]] = {}
 
     def configure(self, loadbalancers: Iterable[LoadBalancer]) -> None:
         """Note each name's configured addresses, which help to choose among its zones."""
-        self._endpoints = {plain_name(lb.name): lb.addresses for lb in loadbalancers}
+        self._addresses_by_name = {plain_name(lb.name): lb.addresses for lb in loadbalancers}
 
     async def find_zone(self, name: str) -> str | None:
         api, longest_zone = self._route53, await super().find_zone(name)
@@ -225,19 +225,19 @@ class Route53Provider(
             CandidateZone(zone.name, zone.id, zone.is_private, await api.is_undelegated(zone))
             for zone in enclosing_zones.values()
         ]
-        chosen = await self._chooser.choose(
+        picks = await self._chooser.choose(
             name,
             zones,
             lambda candidate: api.records_for_zone_choice(enclosing_zones[candidate.id], name),
-            self._endpoints.get(name, ()),
+            self._addresses_by_name.get(name, ()),
         )
-        if len({candidate.name for candidate in chosen}) > 1:
+        if len({candidate.name for candidate in picks}) > 1:
             raise ProviderRefusal(
                 "this name has records in several hosted zones, and its endpoints do not show "
-                f"which one dnslb should update: {', '.join(sorted(map(_describe, chosen)))}; list "
+                f"which one dnslb should update: {', '.join(sorted(map(_describe, picks)))}; list "
                 "only that zone in route53-zones"
             )
-        return (await api.hosted_zone(chosen[0].name, {candidate.id for candidate in chosen})).name
+        return (await api.hosted_zone(picks[0].name, {candidate.id for candidate in picks})).name
 
     async def read(
         self,
@@ -248,10 +248,10 @@ class Route53Provider(
         configured: frozenset[RRsetKey] = frozenset(),
     ) -> ZoneReading:
         """Read the names, and report if the zone's parent does not delegate to it."""
-        self._chooser.note_managed(zone, names)
+        self._chooser.record_managed_names(zone, names)
         reading = await super().read(zone, names, scan=scan, configured=configured)
         try:
-            with trio.move_on_after(SIDE_CHECK_S_MAX):
+            with trio.move_on_after(OPTIONAL_CHECK_S_MAX):
                 hosted_zone = await self._route53.hosted_zone(zone)
                 self._is_undelegated[zone] = await self._route53.is_undelegated(hosted_zone)
         except ProviderError as error:
@@ -278,10 +278,10 @@ class Route53Provider(
 
     async def caveat(self, zone: str) -> Caveat | None:
         """Return a notice if the zone is private."""
-        if not (used := await self._route53.hosted_zone(zone)).is_private:
+        if not (zone_info := await self._route53.hosted_zone(zone)).is_private:
             return None
         return Caveat(
-            f"dnslb uses the private hosted zone {used.id}, so only clients in its VPCs get a "
+            f"dnslb uses the private hosted zone {zone_info.id}, so only clients in its VPCs get a "
             "failover; to use another zone, list it in route53-zones"
         )
 
@@ -291,7 +291,7 @@ class Route53Provider(
         new_names = {*names} - {key.name for key in rrsets}
         keys = [(marker_name(zone), "TXT"), *rrsets, *((name, "A") for name in sorted(new_names))]
         for start in range(0, len(keys), BATCH_VALUES_MAX):
-            await self._route53.try_permission(zone, keys[start : start + BATCH_VALUES_MAX])
+            await self._route53.check_write_permission(zone, keys[start : start + BATCH_VALUES_MAX])
         return (
             "IAM allows dnslb to update the configured names and the ownership marker (tested "
             "with a request that cannot change any record)"

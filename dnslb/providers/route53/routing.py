@@ -20,16 +20,16 @@ _ROUTING_FEATURES = {
 }
 
 
-def routing_blocker(name: str, rtype: str, special: Collection[str]) -> Blocker | None:
+def routing_blocker(name: str, rtype: str, fields: Collection[str]) -> Blocker | None:
     """Return why dnslb cannot manage a name with this record set, or None if it can.
 
-    ``special`` are the record set's API fields other than its name, type, TTL and records.
+    ``fields`` are the record set's API fields other than its name, type, TTL and records.
     """
-    if not special or rtype not in ("A", "AAAA", "CNAME"):
+    if not fields or rtype not in ("A", "AAAA", "CNAME"):
         return None
-    features = (feature for field, feature in _ROUTING_FEATURES.items() if field in special)
+    features = (feature for field, feature in _ROUTING_FEATURES.items() if field in fields)
     return Blocker(
-        f"{name} {rtype} uses {next(features, ', '.join(sorted(special)))}, and dnslb manages only "
+        f"{name} {rtype} uses {next(features, ', '.join(sorted(fields)))}, and dnslb manages only "
         "Route 53 record sets with simple routing",
         "replace its record sets with a simple one, or remove the name from dnslb",
     )

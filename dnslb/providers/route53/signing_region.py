@@ -22,17 +22,17 @@ def signing_region(url: str) -> str:
 
     loader, host = Loader(), urlsplit(url).hostname or ""
     partitions = loader.load_data("partitions")
-    rules = EndpointProvider(
+    resolver = EndpointProvider(
         loader.load_service_model("route53", "endpoint-rule-set-1"), partitions
     )
-    regions = {"": DEFAULT_REGION}
+    regions_by_suffix = {"": DEFAULT_REGION}
     for partition, is_dual_stack in product(partitions["partitions"], (False, True)):
         for region in list(partition["regions"])[:1]:
             try:
-                endpoint = rules.resolve_endpoint(Region=region, UseDualStack=is_dual_stack)
+                endpoint = resolver.resolve_endpoint(Region=region, UseDualStack=is_dual_stack)
             except EndpointResolutionError:
                 continue  # This partition has no dual-stack endpoint.
             scheme = endpoint.properties.get("authSchemes", [{}])[0]
             domain = endpoint.url.partition(".")[2].removeprefix("global.")
-            regions[f".{domain}"] = scheme.get("signingRegion", region)
-    return regions[max(filter(host.endswith, regions), key=len)]
+            regions_by_suffix[f".{domain}"] = scheme.get("signingRegion", region)
+    return regions_by_suffix[max(filter(host.endswith, regions_by_suffix), key=len)]

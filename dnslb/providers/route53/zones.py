@@ -15,12 +15,12 @@ from dnslb.model.names import ancestors, is_within, marker_name
 from dnslb.providers.common import http_api
 from dnslb.providers.common.generic_provider import ZONE_MISS_AGE_S_MAX, AsyncCache
 from dnslb.providers.common.service_zone import ServiceRecord
-from dnslb.providers.hosted.api import Listing
+from dnslb.providers.hosted.api import ZoneListing
 from dnslb.providers.hosted.zone_choice import (
     DENIED_AGE_S_MAX,
     CacheByKey,
+    none_if_denied,
     refresh_on_error,
-    unless_denied,
 )
 from dnslb.providers.route53 import codec
 from dnslb.providers.route53.codec import HostedZone, RecordSet
@@ -28,11 +28,11 @@ from dnslb.providers.route53.routing import routing_blocker
 
 log = logging.getLogger("dnslb.providers.route53.provider")  # JSON logs show this name
 T = TypeVar("T")
-PAGE, NAME_PAGE = 300, 50
+ZONE_PAGE_SIZE, NAME_PAGE = 300, 50
 """The page sizes, in record sets, for reading a whole zone (Route 53's maximum) and for reading one
 name.
 """
-SMALL_ZONE_MAX = 10 * PAGE
+SMALL_ZONE_RRSETS_MAX = 10 * ZONE_PAGE_SIZE
 """To choose among zones, one of up to this many record sets is read once for all names."""
 
 
@@ -51,7 +51,7 @@ class HostedZones:
         self.has_zone_ids = bool(zone_ids)
         self._zone_cache = CacheByKey[HostedZone]()
         self._record_cache = CacheByKey[Sequence[ServiceRecord] | None]()
-        self._logged_choices: set[str] = set()
+        self._logged_zone_ids: set[str] = set()
         # By zone name: the hosted zone in use, with its size as of the last complete read.
         self._hosted_zones: dict[str, HostedZone] = {}
         self._name_servers: dict[str, tuple[str, ...]] = {}
@@ -78,10 +78,10 @@ class HostedZones:
         Returns the items, the name at which the listing continues, if any, and the calls made.
         """
         items: list[T] = []
-        size = {"maxitems": str(NAME_PAGE)} if only_name else {}
+        page_size_params = {"maxitems": str(NAME_PAGE)} if only_name else {}
         queries = [{"name": codec.escape_name(only_name)} if only_name else {}]
         while True:
-            query = urlencode(sorted((queries[-1] | size).items()), quote_via=quote)
+            query = urlencode(sorted((queries[-1] | page_size_params).items()), quote_via=quote)
             page, next_page = await self._get(path + (query and f"?{query}"), action, advice, parse)
             items += page
             next_name = codec.unescape_name(next_page.get("name", ""))
@@ -97,12 +97,12 @@ class HostedZones:
             "check the zone's id in route53-zones, and that the credentials belong to the right "
             "AWS account"
         )
-        found = await self._get(f"/{zone_id}", f"looking up {zone}", advice, codec.parse_zone)
-        if found.name != zone:
+        zone_info = await self._get(f"/{zone_id}", f"looking up {zone}", advice, codec.parse_zone)
+        if zone_info.name != zone:
             raise ProviderRefusal(
-                f"the hosted zone {zone_id} is {found.name}, not {zone}; correct route53-zones"
+                f"the hosted zone {zone_id} is {zone_info.name}, not {zone}; correct route53-zones"
             )
-        return found
+        return zone_info
 
     async def _list_zones(self) -> Mapping[str, Sequence[HostedZone]]:
         if self._zone_ids:
@@ -111,10 +111,10 @@ class HostedZones:
             "ListHostedZones", "on all resources (not needed if route53-zones is set)"
         )
         all_zones, _, _ = await self._read_pages("", "listing the zones", advice, codec.parse_zones)
-        zones: dict[str, list[HostedZone]] = {}
+        zones_by_name: dict[str, list[HostedZone]] = {}
         for zone in all_zones:
-            zones.setdefault(zone.name, []).append(zone)
-        return zones
+            zones_by_name.setdefault(zone.name, []).append(zone)
+        return zones_by_name
 
     async def zones_named(self, zone: str, age_s_max: float = inf) -> Sequence[HostedZone]:
         """Return the hosted zones named ``zone``. Each configured id is looked up by itself."""
@@ -124,8 +124,8 @@ class HostedZones:
 
     async def enclosing_zones(self, name: str) -> list[HostedZone]:
         """Return the hosted zones that contain ``name``."""
-        names = [zone for zone in await self.zones.get(inf) if is_within(name, zone)]
-        return [hosted_zone for zone in names for hosted_zone in await self.zones_named(zone)]
+        zone_names = [zone for zone in await self.zones.get(inf) if is_within(name, zone)]
+        return [hosted_zone for zone in zone_names for hosted_zone in await self.zones_named(zone)]
 
     async def hosted_zone(self, zone: str, preferred_ids: Collection[str] = ()) -> HostedZone:
         """Return the hosted zone named ``zone``, or raise `ProviderRefusal`.
@@ -140,28 +140,28 @@ class HostedZones:
                 "zone exists in the AWS account of the credentials"
             )
         candidates = matches if len(matches) == 1 else await self._zones_in_use(matches) or matches
-        candidates = [one for one in candidates if not preferred_ids or one.id in preferred_ids]
+        candidates = [z for z in candidates if not preferred_ids or z.id in preferred_ids]
         if len(candidates) != 1:
             await self.zones_named(zone, DENIED_AGE_S_MAX)  # One of them may be gone by now.
-            raise ProviderRefusal(f"{_ambiguity(matches)} (until then, dnslb cannot choose one)")
+            raise ProviderRefusal(f"{_conflict_msg(matches)} (until then, dnslb cannot choose one)")
         self._select_zone(candidates[0], matches)
         return self._hosted_zones[zone]
 
     def _select_zone(self, zone: HostedZone, same_name_zones: Sequence[HostedZone]) -> None:
         if zone.name not in self._hosted_zones or self._hosted_zones[zone.name].id != zone.id:
             self._hosted_zones[zone.name] = zone
-        if len(same_name_zones) > 1 and zone.id not in self._logged_choices:
-            self._logged_choices.add(zone.id)
-            log.warning("%s. Until then, dnslb updates %s", _ambiguity(same_name_zones), zone.id)
+        if len(same_name_zones) > 1 and zone.id not in self._logged_zone_ids:
+            self._logged_zone_ids.add(zone.id)
+            log.warning("%s. Until then, dnslb updates %s", _conflict_msg(same_name_zones), zone.id)
 
     async def _zones_in_use(self, zones: Sequence[HostedZone]) -> list[HostedZone]:
         """Return the one of these namesakes that dnslb uses, or those with an ownership marker."""
         active_zone, name = self._hosted_zones.get(zones[0].name), marker_name(zones[0].name)
         return [zone for zone in zones if active_zone and zone.id == active_zone.id] or [
-            zone for zone in zones if await self._values(zone, name, "TXT")
+            zone for zone in zones if await self._record_values(zone, name, "TXT")
         ]
 
-    async def _values(self, zone: HostedZone, name: str, rtype: str) -> list[str] | None:
+    async def _record_values(self, zone: HostedZone, name: str, rtype: str) -> list[str] | None:
         """Return the values of a record set as recently read; None if access is denied."""
         records = await self._recent_records(zone, name)
         if records is None:
@@ -172,16 +172,16 @@ class HostedZones:
         self, zone: HostedZone, only_name: str = ""
     ) -> Sequence[ServiceRecord] | None:
         async def load() -> Sequence[ServiceRecord] | None:
-            result = await unless_denied(self._record_sets(zone, only_name))
+            result = await none_if_denied(self._read_rrsets(zone, only_name))
             return result and to_listing(result[0], result[2]).records
 
         return await self._record_cache.get((zone.id, only_name), ZONE_MISS_AGE_S_MAX, load)
 
     async def records_for_zone_choice(self, zone: HostedZone, name: str) -> Sequence[ServiceRecord]:
         """Return records of the zone that include those at ``name`` and the ownership marker."""
-        if zone.size <= SMALL_ZONE_MAX:
+        if zone.set_count <= SMALL_ZONE_RRSETS_MAX:
             return await self._recent_records(zone) or ()
-        parts = [await self._recent_records(zone, one) for one in (name, marker_name(zone.name))]
+        parts = [await self._recent_records(zone, n) for n in (name, marker_name(zone.name))]
         return [record for part in parts for record in part or ()]
 
     async def is_undelegated(self, zone: HostedZone) -> bool:
@@ -201,18 +201,18 @@ class HostedZones:
 
         If ``child`` is a zone named ``cut``, the records must name one of its servers.
         """
-        hosts = await self._values(parent, cut, "NS")
+        hosts = await self._record_values(parent, cut, "NS")
         if hosts and child is not None and child.name == cut:
-            child_servers = await unless_denied(self.name_servers_of(child)) or ()
+            child_servers = await none_if_denied(self.name_servers_of(child)) or ()
             return any(codec.unescape_name(host) in child_servers for host in hosts)
         return hosts is None or bool(hosts)
 
     async def calls_to_read_zone(self, zone: str) -> int:
         active_zone = await self.hosted_zone(zone)
         listed_zones = [z for z in await self.zones_named(zone) if z.id == active_zone.id]
-        return max(1, ceil(max(z.size for z in (active_zone, *listed_zones)) / PAGE))
+        return max(1, ceil(max(z.set_count for z in (active_zone, *listed_zones)) / ZONE_PAGE_SIZE))
 
-    async def _record_sets(
+    async def _read_rrsets(
         self, zone: HostedZone, only_name: str = ""
     ) -> tuple[list[RecordSet], str, int]:
         path, action = f"/{zone.id}/rrset", f"reading {only_name or zone.name}"
@@ -227,14 +227,14 @@ class HostedZones:
     async def name_servers_of(self, zone: HostedZone) -> tuple[str, ...]:
         """Like `name_servers`, but also for one of several hosted zones with the same name."""
         if zone.id not in self._name_servers:
-            sets, _, _ = await self._record_sets(zone, zone.name)
+            sets, _, _ = await self._read_rrsets(zone, zone.name)
             apex_sets = (rrset for rrset in sets if (rrset.name, rrset.rtype) == (zone.name, "NS"))
             hosts = (value for rrset in apex_sets for value in rrset.values)
             self._name_servers[zone.id] = tuple(map(codec.unescape_name, hosts))
         return self._name_servers[zone.id]
 
 
-def _ambiguity(zones: Sequence[HostedZone]) -> str:
+def _conflict_msg(zones: Sequence[HostedZone]) -> str:
     id_list = ", ".join(f"{z.id} ({'private' if z.is_private else 'public'})" for z in zones)
     return (
         f"Route 53 has several hosted zones named {zones[0].name} ({id_list}); set the id of the "
@@ -242,15 +242,15 @@ def _ambiguity(zones: Sequence[HostedZone]) -> str:
     )
 
 
-def to_listing(record_sets: Iterable[RecordSet], calls: int) -> Listing:
+def to_listing(record_sets: Iterable[RecordSet], calls: int) -> ZoneListing:
     records: list[ServiceRecord] = []
     blockers: dict[str, Blocker] = {}
-    for one in record_sets:
-        blocker = routing_blocker(one.name, one.rtype, one.extra_fields)
+    for rr in record_sets:
+        blocker = routing_blocker(rr.name, rr.rtype, rr.extra_fields)
         if blocker is not None:
-            blockers[one.name] = blocker
-        rtype = "Route53/ALIAS" if blocker and not one.values else one.rtype
+            blockers[rr.name] = blocker
+        rtype = "Route53/ALIAS" if blocker and not rr.values else rr.rtype
         records += (
-            ServiceRecord(one.name, rtype, one.ttl, v, one) for v in one.values or [one.alias]
+            ServiceRecord(rr.name, rtype, rr.ttl, v, rr) for v in rr.values or [rr.alias_target]
         )
-    return Listing(records, frozenset(record.name for record in records), blockers, calls=calls)
+    return ZoneListing(records, frozenset(record.name for record in records), blockers, calls=calls)

@@ -67,23 +67,23 @@ class CachedFile:
 class ZoneFileCache:
     """Each zone's file as dnslb last read or wrote it.
 
-    Every new version is recorded in ``versions`` and ``load_monitor``. One that dnslb did not write
-    is also checked by ``broken_files``, and its zone is passed to ``on_external_edit``. Synchronous
-    methods that read the disk must run in a worker thread.
+    Every new version is recorded in ``version_store`` and ``load_monitor``. One that dnslb did not
+    write is also checked by ``broken_file_monitor``, and its zone is passed to
+    ``on_external_edit``. Synchronous methods that read the disk must run in a worker thread.
     """
 
     def __init__(
         self,
-        files: disk.ZoneFileLocator,
-        versions: ZoneVersionStore,
-        broken_files: BrokenFileMonitor,
+        locator: disk.ZoneFileLocator,
+        version_store: ZoneVersionStore,
+        broken_file_monitor: BrokenFileMonitor,
         load_monitor: LoadedSerialMonitor | None,
         on_external_edit: Callable[[str], None],
         clock: Clock,
     ) -> None:
-        self._files = files
-        self._versions = versions
-        self._broken_file_monitor = broken_files
+        self._files = locator
+        self._versions = version_store
+        self._broken_file_monitor = broken_file_monitor
         self._load_monitor = load_monitor
         self._on_external_edit = on_external_edit
         self._clock = clock
@@ -98,8 +98,8 @@ class ZoneFileCache:
         # Parsing is CPU-bound, so it gets only two threads, which leaves CPU for the event loop.
         self._read_limiter = trio.CapacityLimiter(2)
 
-    async def in_thread(self, work: Callable[[], T]) -> T:
-        return await trio.to_thread.run_sync(work, limiter=self._read_limiter)
+    async def in_thread(self, func: Callable[[], T]) -> T:
+        return await trio.to_thread.run_sync(func, limiter=self._read_limiter)
 
     async def once_quiet(self, read: Callable[[float], Awaitable[T]]) -> T:
         """Call ``read`` with the current time, and repeat that while the file is being edited."""
@@ -144,7 +144,7 @@ class ZoneFileCache:
 
         With ``must_parse``, a cached text that was derived from our own edit is parsed again.
         """
-        path = self._files.find(zone)
+        path = self._files.find_path(zone)
         try:
             snapshot, data = disk.read_zone_file(path)
         except ProviderError:
@@ -183,11 +183,11 @@ class ZoneFileCache:
 
     def read_uncached(self, zone: str, names: frozenset[str]) -> ZoneText:
         """Read and parse the zone's file without updating the cache that writes rely on."""
-        snapshot, data = disk.read_zone_file(self._files.find(zone))
+        snapshot, data = disk.read_zone_file(self._files.find_path(zone))
         return parse_file(snapshot, data.decode("latin-1"), zone, names).text
 
     def reject_dynamic_zone(self, snapshot: disk.FileSnapshot, text: ZoneText) -> None:
-        for journal in disk.journals_of(snapshot):
+        for journal in disk.journal_paths(snapshot):
             if exists(journal):
                 serial = self._versions.newest_serial(text.zone)
                 reject_dynamic_zone(snapshot.path, journal, text.entries[0].text, serial)
@@ -217,11 +217,11 @@ class ZoneFileCache:
         """
         if zone in self.zones_being_replaced:
             return (), ()
-        cached = self.by_zone.get(zone)
-        if cached is None:
+        entry = self.by_zone.get(zone)
+        if entry is None:
             return (disk.signature_of(self._files.path(zone)),), None
-        include_signatures = tuple(disk.signature_of(file.path) for file in cached.includes)
-        read_signatures = (cached.snapshot.signature, *(file.signature for file in cached.includes))
+        include_signatures = tuple(disk.signature_of(file.path) for file in entry.includes)
+        read_signatures = (entry.snapshot.signature, *(file.signature for file in entry.includes))
         return (disk.signature_of(self._files.path(zone)), *include_signatures), read_signatures
 
     def watched_signatures(self, zone: str) -> tuple[Signatures, Signatures | None]:
@@ -233,15 +233,15 @@ class ZoneFileCache:
         return now, None if now and zone in self._unread_zones else read_signatures
 
     def file_versions(self, zones: Sequence[str]) -> dict[str, FileVersion]:
-        return {zone: file for zone in zones if (file := self._version(zone)) is not None}
+        return {zone: version for zone in zones if (version := self._version_of(zone)) is not None}
 
-    def _version(self, zone: str) -> FileVersion | None:
+    def _version_of(self, zone: str) -> FileVersion | None:
         """Return the current state of the zone's file, or None while it is being replaced."""
         cached_file, path = self.by_zone.get(zone), self._files.path(zone)
         now, read_signatures = self._file_signatures(zone)
         if not now:
             return None
-        size = disk.size_of(now)
+        size = disk.total_size_bytes(now)
         if cached_file is None or now != read_signatures:
             return FileVersion(path, path.parent, None, size, now)
         return FileVersion(path, cached_file.directory, serial_of(cached_file.text), size, now)
@@ -250,7 +250,7 @@ class ZoneFileCache:
 def parse_file(
     snapshot: disk.FileSnapshot, text: str, zone: str, names: frozenset[str]
 ) -> CachedFile:
-    directory = snapshot.target.parent
+    directory = snapshot.realpath.parent
     included_files = []
 
     def read_include(name: str) -> str:

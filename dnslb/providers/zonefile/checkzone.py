@@ -32,13 +32,13 @@ from dnslb.providers.zonefile.disk import Signatures
 from dnslb.providers.zonefile.lint import find_limit_violations, find_zone_errors
 from dnslb.providers.zonefile.named_read_access import find_denied_process, running_named_processes
 from dnslb.providers.zonefile.reload_verification import QuerySerials
-from dnslb.providers.zonefile.serial_store import Zones
+from dnslb.providers.zonefile.serial_store import ZonesGetter
 
 PARALLEL_CHECKS_MAX = 2
 TIMEOUT_S = 10.0
 # Matches the source and line prefix of a BIND error message, so that it can be removed. For
 # $GENERATE the prefix contains a memory address, which differs between runs.
-_LOCATION_PREFIX = re.compile(
+_LOCATION_PREFIX_PATTERN = re.compile(
     r"^(?:dns_\w+: |zone \S+: |\$GENERATE: )?(?:buffer-\w+:\d+: )?(?::(\d+): )?"
 )
 _NO_REASON_PATTERN = re.compile(
@@ -57,7 +57,7 @@ _GDNSD_SYNTAX = re.compile(r"unknown RR type 'DYN[AC]'|(?:unknown RR type )?'\d+
 class ZoneError(NamedTuple):
     """One error that stops a zone file from loading, as reported by the checker."""
 
-    line: str
+    line_number: str
     """The line number in the zone file, or "" if it is unknown."""
     reason: str
     advice: str = ""
@@ -71,14 +71,14 @@ class ZoneError(NamedTuple):
         return any(pattern.match(self.reason) for pattern in (_CONFIGURABLE_ERROR, _GDNSD_SYNTAX))
 
     def __str__(self) -> str:
-        return f"line {self.line}: {self.reason}" if self.line else self.reason
+        return f"line {self.line_number}: {self.reason}" if self.line_number else self.reason
 
 
 def _errors_in(lines: Iterable[str], path: str) -> list[ZoneError]:
     """Extract the distinct errors for the file ``path`` from the output of BIND's tools."""
     errors_by_reason: dict[str, ZoneError] = {}
     for line in (line.replace(path, "") for line in lines):
-        location = _LOCATION_PREFIX.match(line)
+        location = _LOCATION_PREFIX_PATTERN.match(line)
         assert location is not None
         reason = line[location.end() :].strip()
         if reason and not _NO_REASON_PATTERN.match(reason):
@@ -121,7 +121,7 @@ class _CheckBatch:
     """A batch of new zone files that are checked by one `named-checkconf` run."""
 
     files: dict[str, Path]
-    loaded: frozenset[str] = frozenset()
+    ok_zones: frozenset[str] = frozenset()
     """The zones that passed the check."""
     done_event: trio.Event = field(default_factory=trio.Event)
 
@@ -139,7 +139,7 @@ class NewZoneFileCheck:
         self._batch_lock = trio.Lock()
 
     @cached_property
-    def _program(self) -> str | None:
+    def _program_path(self) -> str | None:
         return _find_program("named-checkzone")
 
     async def find_new_error(
@@ -151,13 +151,13 @@ class NewZoneFileCheck:
         relative $INCLUDE paths. ``any_name`` means that the server accepts addresses at invalid
         host names.
         """
-        if self._program is None or await self._passes_batch_check(zone, new_file, directory):
+        if self._program_path is None or await self._passes_batch_check(zone, new_file, directory):
             return None
         async with self._limiter:
-            new_errors = await self._errors(zone, new_file, directory, any_name)
+            new_errors = await self._run_checkzone(zone, new_file, directory, any_name)
             if not new_errors:
                 return None
-            old_errors = await self._errors(zone, old_file, directory, any_name)
+            old_errors = await self._run_checkzone(zone, old_file, directory, any_name)
         old_reasons = {error.reason for error in old_errors}
         return next((error.reason for error in new_errors if error.reason not in old_reasons), None)
 
@@ -166,10 +166,10 @@ class NewZoneFileCheck:
 
         Also returns False if no other file was waiting, in which case the file was not checked.
         """
-        if (waiting := self._batches.get(directory)) is not None and zone not in waiting.files:
-            waiting.files[zone] = file
-            await waiting.done_event.wait()
-            return zone in waiting.loaded
+        if (cur_batch := self._batches.get(directory)) is not None and zone not in cur_batch.files:
+            cur_batch.files[zone] = file
+            await cur_batch.done_event.wait()
+            return zone in cur_batch.ok_zones
         batch = self._batches[directory] = _CheckBatch({zone: file})
         try:
             async with self._batch_lock, self._limiter:
@@ -185,24 +185,26 @@ class NewZoneFileCheck:
                     process = await _run(command, TIMEOUT_S, stderr=subprocess.DEVNULL, stdin=text)
                     lines = process.stdout.decode(errors="replace").splitlines() if process else []
                     result_lines = filter(None, map(_RESULT_LINE.match, lines))
-                    batch.loaded = frozenset(v[1] for v in result_lines if v[2] == "loaded serial")
+                    batch.ok_zones = frozenset(
+                        v[1] for v in result_lines if v[2] == "loaded serial"
+                    )
         finally:
             self._close_batch(directory, batch)
             batch.done_event.set()
-        return zone in batch.loaded
+        return zone in batch.ok_zones
 
     def _close_batch(self, directory: Path, batch: _CheckBatch) -> None:
         """Stop adding files to ``batch``, so that the next file starts a new batch."""
         if self._batches.get(directory) is batch:
             del self._batches[directory]
 
-    async def _errors(
+    async def _run_checkzone(
         self, zone: str, file: Path, directory: Path, allow_any_name: bool
     ) -> list[ZoneError]:
-        assert self._program is not None
+        assert self._program_path is not None
         path = _abs_path(file)
-        names = "ignore" if allow_any_name else "fail"
-        command = [self._program, "-k", names, "-i", "local", zone, path]
+        check_names_mode = "ignore" if allow_any_name else "fail"
+        command = [self._program_path, "-k", check_names_mode, "-i", "local", zone, path]
         process = await _run(command, TIMEOUT_S, stderr=subprocess.STDOUT, cwd=directory)
         if process is None or process.returncode == 0:
             return []
@@ -229,7 +231,7 @@ class FileVersion(NamedTuple):
     """The base directory for relative $INCLUDE paths."""
     serial: int | None
     """The SOA serial, or None if it could not be read."""
-    size: int
+    size_bytes: int
     signatures: Signatures
 
 
@@ -252,15 +254,15 @@ class BackgroundZoneFileCheck:
             return []
         return [*([] if nice is None else [nice, "-n", "19"]), program, "-z", "/dev/stdin"]
 
-    async def errors(self, files: Mapping[str, FileVersion]) -> dict[str, list[ZoneError]]:
+    async def find_errors(self, files: Mapping[str, FileVersion]) -> dict[str, list[ZoneError]]:
         """Return the errors of each zone; an empty list means that the zone loads.
 
         Zones that could not be checked are omitted. All ``files`` must have the same directory.
         """
-        found = await self._content_errors(files)
-        valid = {zone: file for zone, file in files.items() if found.get(zone) == []}
-        found |= await trio.to_thread.run_sync(_check_with_own_parser, valid, find_limit_violations)
-        return found | await trio.to_thread.run_sync(_permission_errors, files)
+        errs = await self._content_errors(files)
+        valid = {zone: file for zone, file in files.items() if errs.get(zone) == []}
+        errs |= await trio.to_thread.run_sync(_check_with_own_parser, valid, find_limit_violations)
+        return errs | await trio.to_thread.run_sync(_permission_errors, files)
 
     async def _content_errors(self, files: Mapping[str, FileVersion]) -> dict[str, list[ZoneError]]:
         if not self.command:
@@ -275,9 +277,9 @@ class BackgroundZoneFileCheck:
 
 def _permission_errors(files: Mapping[str, FileVersion]) -> dict[str, list[ZoneError]]:
     errors_by_zone: dict[str, list[ZoneError]] = {}
-    servers = tuple(running_named_processes())
-    for zone, file in files.items() if servers else ():
-        if (server := find_denied_process(servers, file.path)) is not None:
+    named_processes = tuple(running_named_processes())
+    for zone, file in files.items() if named_processes else ():
+        if (server := find_denied_process(named_processes, file.path)) is not None:
             reason = f"named runs as {server.user_name}, which has no permission to read this file"
             advice = (
                 f"make the file readable, for example with chmod o+r {shlex.quote(str(file.path))}"
@@ -292,13 +294,13 @@ def _check_with_own_parser(
     """Check zone files with our own parser. ``find_errors`` is one of the functions in `lint`."""
     errors_by_zone: dict[str, list[ZoneError]] = {}
     for zone, file in files.items():
-        if file.size <= OWN_PARSER_BYTES_MAX:
+        if file.size_bytes <= OWN_PARSER_BYTES_MAX:
             # Skip an unreadable file: the provider reports the error when it next reads the zone.
             with contextlib.suppress(ProviderError):
                 _, data = disk.read_zone_file(file.path)
                 read_include = partial(_read_include, file.path)
-                faults = find_errors(data.decode("latin-1"), zone, str(file.path), read_include)
-                errors_by_zone[zone] = [ZoneError(str(line), reason) for line, reason in faults]
+                errors = find_errors(data.decode("latin-1"), zone, str(file.path), read_include)
+                errors_by_zone[zone] = [ZoneError(str(line), reason) for line, reason in errors]
     return errors_by_zone
 
 
@@ -308,10 +310,10 @@ def _read_include(path: Path, name: str) -> str:
 
 def _build_named_conf(files: Mapping[str, Path], directory: Path) -> bytes:
     """Build a named.conf for checking ``files`` with the server's defaults, without lookups."""
-    zones = (
+    zone_statements = (
         f'zone "{zone}" {{ type master; file {_quote(path)}; }};\n' for zone, path in files.items()
     )
-    text = f"options {{ directory {_quote(directory)}; }};\n{''.join(zones)}"
+    text = f"options {{ directory {_quote(directory)}; }};\n{''.join(zone_statements)}"
     return text.encode(errors="surrogateescape")
 
 
@@ -342,7 +344,7 @@ def _errors_by_zone(text: str, files: Mapping[str, FileVersion]) -> dict[str, li
     return errors_by_zone
 
 
-KIND = Kind.BROKEN_ZONE_FILE
+ALERT_KIND = Kind.BROKEN_ZONE_FILE
 ALERTS_MAX = 20
 POLL_INTERVAL_S = 1.0
 PAUSE_S_MAX = 20.0
@@ -370,13 +372,13 @@ class BrokenFileMonitor:
 
     def __init__(
         self,
-        zones: Zones,
+        get_zones: ZonesGetter,
         read_files: Callable[[Sequence[str]], Awaitable[dict[str, FileVersion]]],
         query_serials: QuerySerials | None,
         clock: Clock,
     ) -> None:
-        self._zones = zones
-        self._check = BackgroundZoneFileCheck()
+        self._get_zones = get_zones
+        self._checker = BackgroundZoneFileCheck()
         self._read_files = read_files
         self._query_servers = query_serials
         self._clock = clock
@@ -386,10 +388,10 @@ class BrokenFileMonitor:
         self._due_mono: dict[str, float] = {}
         # Each zone's serial before the last external edit. A name server that still returns this
         # serial has not loaded the edited file.
-        self._serial_before: dict[str, int | None] = {}
+        self._previous_serial_by_zone: dict[str, int | None] = {}
         # Each zone's serial as found at startup. Name servers may have loaded that serial before
         # errors were added to the file, so serving it does not prove that the file loads.
-        self._first_serial: dict[str, int | None] = {}
+        self._first_serial_by_zone: dict[str, int | None] = {}
         self._alert_texts: dict[str, _AlertText] = {}
         self._firing_subjects: set[str] = set()
         self._paused_until_mono = -math.inf
@@ -409,11 +411,11 @@ class BrokenFileMonitor:
         it does not prove that the file loads. Call this on the first read, because dnslb may raise
         the serial before the file is checked. Thread-safe.
         """
-        self._first_serial.setdefault(zone, serial)
+        self._first_serial_by_zone.setdefault(zone, serial)
 
     def schedule_recheck(self, zone: str) -> None:
         """Schedule a check for a file that was rewritten with the same content. Thread-safe."""
-        self._queued_zones.setdefault(zone, self._serial_before.get(zone))
+        self._queued_zones.setdefault(zone, self._previous_serial_by_zone.get(zone))
 
     def pause_for_write(self) -> None:
         """Cancel any running check and pause checking, because a zone is being written."""
@@ -439,7 +441,7 @@ class BrokenFileMonitor:
         Raises `ProviderRefusal` where `run` would raise a critical alert. Do not use this while
         `run` is running.
         """
-        self._serial_before[zone], self._due_mono[zone] = None, math.inf
+        self._previous_serial_by_zone[zone], self._due_mono[zone] = None, math.inf
         await self._check_zones([zone])
         if (alert_text := self._alert_texts.get(zone)) is not None:
             text = f"{alert_text.sentence}; {alert_text.next_step}"
@@ -454,22 +456,22 @@ class BrokenFileMonitor:
         now_mono = self._clock.now().mono
         while self._queued_zones:
             zone, previous_serial = self._queued_zones.popitem()
-            self._serial_before[zone] = previous_serial
+            self._previous_serial_by_zone[zone] = previous_serial
             # Check recently edited files first.
             self._due_mono[zone] = now_mono if previous_serial is None else -math.inf
         if now_mono < self._paused_until_mono:
             return []
-        managed_zones = self._zones()
+        managed_zones = self._get_zones()
         due_zones = [
-            zone for zone, at in self._due_mono.items() if at <= now_mono and zone in managed_zones
+            zone for zone, ts in self._due_mono.items() if ts <= now_mono and zone in managed_zones
         ]
         return sorted(due_zones, key=self._due_mono.__getitem__)[:FILES_MAX]
 
     async def _check_zones(self, zones: Sequence[str]) -> None:
-        files = _select_batch(await self._read_files(zones), self._check.bytes_max)
+        files = _select_batch(await self._read_files(zones), self._checker.bytes_max)
         if not files:
             return
-        errors_by_zone = await self._check.errors(files)
+        errors_by_zone = await self._checker.find_errors(files)
         now = await self._read_files(tuple(files))
         for zone, file in files.items():
             errors = errors_by_zone.get(zone)
@@ -489,66 +491,66 @@ class BrokenFileMonitor:
         A server that serves the file's serial has loaded it. That proves nothing if an older
         version of the file had the same serial, so the result is then False.
         """
-        if self._serial_before[zone] is None and not all(
+        if self._previous_serial_by_zone[zone] is None and not all(
             error.depends_on_settings for error in errors
         ):
-            self._serial_before[zone] = self._first_serial.get(zone, serial)
-        if self._query_servers is None or serial in (None, self._serial_before[zone]):
+            self._previous_serial_by_zone[zone] = self._first_serial_by_zone.get(zone, serial)
+        if self._query_servers is None or serial in (None, self._previous_serial_by_zone[zone]):
             return False
         return any(response.serial == serial for response in await self._query_servers(zone))
 
     def _alert_for(self, zone: str, path: Path, errors: list[ZoneError]) -> _AlertText:
-        first = min(errors, key=lambda error: error.depends_on_settings)
+        problem = min(errors, key=lambda error: error.depends_on_settings)
         suffix = f" (and {plural(len(errors) - 1, 'more error')})" if len(errors) > 1 else ""
-        sentence = (
-            f"name servers cannot load {path}: {first}{suffix}; they will stop serving the whole "
+        message = (
+            f"name servers cannot load {path}: {problem}{suffix}; they will stop serving the whole "
             "zone at their next restart, if not sooner"
         )
-        step = f"{first.advice or 'correct the file'}, then reload the zone"
-        may_be_allowed = self._query_servers is None and first.depends_on_settings
+        next_step = f"{problem.advice or 'correct the file'}, then reload the zone"
+        may_be_allowed = self._query_servers is None and problem.depends_on_settings
         if may_be_allowed:
-            sentence = (
-                f"named cannot load {path} with its default settings: {first}{suffix}. If your "
+            message = (
+                f"named cannot load {path} with its default settings: {problem}{suffix}. If your "
                 "server uses those defaults, it will stop serving the whole zone at its next "
                 "restart, if not sooner"
             )
-            step += (
+            next_step += (
                 "; if your server's settings allow such a file, add the server to "
                 "verify-servers so that dnslb can confirm that the zone loads"
             )
-        if self._check.command and not first.advice:
+        if self._checker.command and not problem.advice:
             command = ["named-checkzone", "-k", "fail", "-i", "local", zone, str(path)]
-            step += f". To check the file: {shlex.join(command)}"
-        return _AlertText("warning" if may_be_allowed else "critical", sentence, step)
+            next_step += f". To check the file: {shlex.join(command)}"
+        return _AlertText("warning" if may_be_allowed else "critical", message, next_step)
 
     def _update_alerts(self, alerts: Alerts) -> None:
-        managed_zones = self._zones()
-        zones = [zone for zone in self._alert_texts if zone in managed_zones]
-        alert_texts = {zone: self._alert_texts[zone] for zone in zones[:ALERTS_MAX]}
-        if more := zones[ALERTS_MAX:]:
-            sentence = (
-                f"name servers cannot load the files of {len(more)} more zones, including {more[0]}"
+        managed_zones = self._get_zones()
+        broken_zones = [zone for zone in self._alert_texts if zone in managed_zones]
+        alert_texts = {zone: self._alert_texts[zone] for zone in broken_zones[:ALERTS_MAX]}
+        if rest := broken_zones[ALERTS_MAX:]:
+            message = (
+                f"name servers cannot load the files of {len(rest)} more zones, including {rest[0]}"
             )
             alert_texts["more"] = _AlertText(
                 "critical",
-                sentence,
+                message,
                 "fix the zone files named in the other alerts first; dnslb will then report "
                 "the remaining files",
             )
         for subject in self._firing_subjects - alert_texts.keys():
-            alerts.clear(KIND, subject)
+            alerts.clear(ALERT_KIND, subject)
         for subject, alert in alert_texts.items():
-            alerts.put(alert.severity, KIND, subject, alert.sentence, alert.next_step)
+            alerts.put(alert.severity, ALERT_KIND, subject, alert.sentence, alert.next_step)
         self._firing_subjects = set(alert_texts)
 
 
 def _select_batch(files: dict[str, FileVersion], bytes_max: int) -> dict[str, FileVersion]:
     """Select the first files that share a directory and together fit into ``bytes_max``."""
     batch: dict[str, FileVersion] = {}
-    size = 0
+    total_bytes = 0
     for zone, file in files.items():
-        size += file.size
-        if batch and size > bytes_max:
+        total_bytes += file.size_bytes
+        if batch and total_bytes > bytes_max:
             break
         if file.directory == next(iter(batch.values()), file).directory:
             batch[zone] = file

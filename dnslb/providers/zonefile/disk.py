@@ -60,7 +60,7 @@ class FileSnapshot:
     """The identity and content hash of a file at the time it was read."""
 
     path: Path
-    target: Path
+    realpath: Path
     """The real path, with symbolic links resolved."""
     signature: tuple[int, ...]
     """Device, inode, size and timestamps, for detecting changes without reading the file."""
@@ -72,9 +72,9 @@ class FileSnapshot:
         return signature_of(self.path) == self.signature
 
 
-def journals_of(snapshot: FileSnapshot) -> list[Path]:
+def journal_paths(snapshot: FileSnapshot) -> list[Path]:
     """Return the paths at which `named` would keep a journal (.jnl) for this zone file."""
-    files = dict.fromkeys((snapshot.path, snapshot.target))
+    files = dict.fromkeys((snapshot.path, snapshot.realpath))
     return [file.with_name(file.name + ".jnl") for file in files]
 
 
@@ -120,7 +120,7 @@ class ZoneFileLocator:
             or self._directory / f"{zone}.zone"
         )
 
-    def find(self, zone: str) -> Path:
+    def find_path(self, zone: str) -> Path:
         """Look up the zone's file on disk and return its path, or the default path if it has none.
 
         Raises `ProviderError` if the directory is unreadable or the file is ambiguous.
@@ -131,7 +131,7 @@ class ZoneFileLocator:
     def zone_of(self, name: str) -> str | None:
         """Return the most specific zone that contains ``name`` and has a file, or None.
 
-        A broken symbolic link counts as a file. Raises `ProviderError` as `find` does.
+        A broken symbolic link counts as a file. Raises `ProviderError` as `find_path` does.
         """
         labels = name.split(".")
         return self._first_with_file([".".join(labels[i:]) for i in range(len(labels))])
@@ -146,9 +146,9 @@ class ZoneFileLocator:
                     return zone
             # Fall back to file names with capital letters, which needs a slower directory listing.
             by_lowercase: dict[str, list[str]] = {}
-            for file in os.listdir(self._directory):
-                if file != file.lower():
-                    by_lowercase.setdefault(file.lower(), []).append(file)
+            for file_name in os.listdir(self._directory):
+                if file_name != file_name.lower():
+                    by_lowercase.setdefault(file_name.lower(), []).append(file_name)
             for zone in zones:
                 files = [file for name in _file_names(zone) for file in by_lowercase.get(name, ())]
                 if self._remember_file(zone, files):
@@ -163,15 +163,15 @@ class ZoneFileLocator:
             return [default_name]
         return [name for name in other_names if _exists(self._directory / name)]
 
-    def _remember_file(self, zone: str, files: Sequence[str]) -> bool:
-        if len(files) > 1:
+    def _remember_file(self, zone: str, file_names: Sequence[str]) -> bool:
+        if len(file_names) > 1:
             raise ProviderRefusal(
                 f"several files in {self._directory} may be the zone file of {zone} "
-                f"({' and '.join(files)}); select one with file-zones"
+                f"({' and '.join(file_names)}); select one with file-zones"
             )
-        if files:
-            self._discovered_paths[zone] = self._directory / files[0]
-        return bool(files)
+        if file_names:
+            self._discovered_paths[zone] = self._directory / file_names[0]
+        return bool(file_names)
 
 
 def read_zone_file(path: Path) -> tuple[FileSnapshot, bytes]:
@@ -181,26 +181,26 @@ def read_zone_file(path: Path) -> tuple[FileSnapshot, bytes]:
     """
     with _convert_os_errors(f"the zone file {path}", "; if it was renamed, set file-zones"):
         is_link = stat.S_ISLNK(os.lstat(path).st_mode)
-        target = Path(os.path.realpath(path, strict=True)) if is_link else path
-    return _read_file(path, target, "zone file")
+        real_path = Path(os.path.realpath(path, strict=True)) if is_link else path
+    return _read_file(path, real_path, "zone file")
 
 
-def _read_file(path: Path, target: Path, subject: str) -> tuple[FileSnapshot, bytes]:
-    with _convert_os_errors(f"the {subject} {path}"):
+def _read_file(path: Path, real_path: Path, file_label: str) -> tuple[FileSnapshot, bytes]:
+    with _convert_os_errors(f"the {file_label} {path}"):
         # Without O_NONBLOCK, opening a named pipe would block forever.
-        descriptor = os.open(target, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+        descriptor = os.open(real_path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
         try:
-            status = os.fstat(descriptor)
-            if not stat.S_ISREG(status.st_mode):
-                raise ProviderRefusal(f"the {subject} {path} is not a regular file")
-            if status.st_size > BYTES_MAX:
-                raise ProviderRefusal(f"the {subject} {path} is larger than {BYTES_MAX} bytes")
-            data = b"".join(iter(lambda: os.read(descriptor, status.st_size + 1), b""))
+            file_stat = os.fstat(descriptor)
+            if not stat.S_ISREG(file_stat.st_mode):
+                raise ProviderRefusal(f"the {file_label} {path} is not a regular file")
+            if file_stat.st_size > BYTES_MAX:
+                raise ProviderRefusal(f"the {file_label} {path} is larger than {BYTES_MAX} bytes")
+            data = b"".join(iter(lambda: os.read(descriptor, file_stat.st_size + 1), b""))
         finally:
             os.close(descriptor)
-    if len(data) != status.st_size:
-        raise ProviderTemporary(f"the {subject} {path} changed while it was being read", 1.0)
-    return _snapshot(path, target, status, data), data
+    if len(data) != file_stat.st_size:
+        raise ProviderTemporary(f"the {file_label} {path} changed while it was being read", 1.0)
+    return _snapshot(path, real_path, file_stat, data), data
 
 
 def read_included_file(path: Path, name: str) -> tuple[Path, tuple[int, ...], bytes]:
@@ -211,25 +211,25 @@ def read_included_file(path: Path, name: str) -> tuple[Path, tuple[int, ...], by
     """
     paths_by_inode: dict[tuple[int, int], Path] = {}
     for directory in (path.parent, *path.absolute().parent.parents):
-        file = directory / name
-        with _convert_os_errors(f"the included file {file}"):
-            if _exists(file):
-                status = os.stat(file)
-                paths_by_inode.setdefault((status.st_dev, status.st_ino), file)
+        include_path = directory / name
+        with _convert_os_errors(f"the included file {include_path}"):
+            if _exists(include_path):
+                file_stat = os.stat(include_path)
+                paths_by_inode.setdefault((file_stat.st_dev, file_stat.st_ino), include_path)
     if len(paths_by_inode) != 1:
         locations = (
             " and ".join(map(str, paths_by_inode.values()))
             or f"searched next to {path} and in its parent directories"
         )
-        state = "is ambiguous" if paths_by_inode else "was not found"
+        problem = "is ambiguous" if paths_by_inode else "was not found"
         raise ProviderRefusal(
-            f"the file {name!r}, included by {path}, {state} ({locations}); use an absolute path "
+            f"the file {name!r}, included by {path}, {problem} ({locations}); use an absolute path "
             "in the $INCLUDE line, so that dnslb can check that file for records of the "
             "managed names"
         )
-    (file,) = paths_by_inode.values()
-    snapshot, data = _read_file(file, file, "included file")
-    return file, snapshot.signature, data
+    (include_path,) = paths_by_inode.values()
+    snapshot, data = _read_file(include_path, include_path, "included file")
+    return include_path, snapshot.signature, data
 
 
 def write_temp_file(snapshot: FileSnapshot, data: bytes) -> Path:
@@ -237,17 +237,17 @@ def write_temp_file(snapshot: FileSnapshot, data: bytes) -> Path:
 
     The new file gets the zone file's owner, mode and attributes. On failure it is removed.
     """
-    target = snapshot.target
+    real_path = snapshot.realpath
     with _convert_os_errors(f"the new version of {snapshot.path}"):
-        status = _replaceable_status(snapshot)
-        temp_file = target.with_name(f".{target.name}{_TEMP_FILE_MARK}{secrets.token_hex(6)}")
+        file_stat = _stat_if_replaceable(snapshot)
+        temp_file = real_path.with_name(f".{real_path.name}{_TEMP_FILE_MARK}{secrets.token_hex(6)}")
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
         descriptor = os.open(temp_file, flags, 0o600)
         try:
             with open(descriptor, "wb") as file:
                 file.write(data)
                 file.flush()
-                _copy_attributes(snapshot, status, descriptor)
+                _copy_attributes(snapshot, file_stat, descriptor)
                 os.fsync(descriptor)
         except BaseException:
             remove_temp_file(temp_file)
@@ -257,14 +257,14 @@ def write_temp_file(snapshot: FileSnapshot, data: bytes) -> Path:
 
 def check_replaceable(snapshot: FileSnapshot) -> None:
     """Raise the `ProviderError` that `write_temp_file` would raise, without writing anything."""
-    directory = snapshot.target.parent
+    directory = snapshot.realpath.parent
     with _convert_os_errors(f"the new version of {snapshot.path}"):
-        status = _replaceable_status(snapshot)
+        file_stat = _stat_if_replaceable(snapshot)
         fs_stats = os.statvfs(directory)
         free_blocks = fs_stats.f_bfree if os.geteuid() == 0 else fs_stats.f_bavail
         # Skip the free-space check if the total is zero blocks, as some network file systems
         # report.
-        if fs_stats.f_blocks and free_blocks * fs_stats.f_frsize < status.st_size:
+        if fs_stats.f_blocks and free_blocks * fs_stats.f_frsize < file_stat.st_size:
             cause = (
                 f"the file system of {directory} has no space for a new version of the zone file"
             )
@@ -273,61 +273,61 @@ def check_replaceable(snapshot: FileSnapshot) -> None:
             # Test that a file can be created in the directory. An O_TMPFILE file has no name and
             # disappears when it is closed.
             descriptor = os.open(directory, os.O_WRONLY | os.O_TMPFILE | os.O_CLOEXEC, 0o600)
-        except OSError as e:
-            if e.errno != errno.EOPNOTSUPP:
+        except OSError as error:
+            if error.errno != errno.EOPNOTSUPP:
                 raise
-            _check_owner_can_be_kept(snapshot, status)
+            _check_owner_can_be_kept(snapshot, file_stat)
             return
         try:
-            _copy_attributes(snapshot, status, descriptor)
+            _copy_attributes(snapshot, file_stat, descriptor)
         finally:
             os.close(descriptor)
 
 
-def _check_owner_can_be_kept(snapshot: FileSnapshot, status: os.stat_result) -> None:
+def _check_owner_can_be_kept(snapshot: FileSnapshot, file_stat: os.stat_result) -> None:
     """Raise `WriteBlocked` if chown(2) would not let a new file keep the zone file's owner.
 
     This is the fallback for file systems without O_TMPFILE, such as NFS.
     """
-    parent = os.stat(snapshot.target.parent)
-    groups = {os.getegid(), *os.getgroups()}
-    if parent.st_mode & stat.S_ISGID:
-        groups.add(parent.st_gid)
-    if os.geteuid() != 0 and (status.st_uid != os.geteuid() or status.st_gid not in groups):
-        raise _owner_refusal(snapshot, status)
+    parent_stat = os.stat(snapshot.realpath.parent)
+    gids = {os.getegid(), *os.getgroups()}
+    if parent_stat.st_mode & stat.S_ISGID:
+        gids.add(parent_stat.st_gid)
+    if os.geteuid() != 0 and (file_stat.st_uid != os.geteuid() or file_stat.st_gid not in gids):
+        raise _owner_refusal(snapshot, file_stat)
 
 
-def _replaceable_status(snapshot: FileSnapshot) -> os.stat_result:
+def _stat_if_replaceable(snapshot: FileSnapshot) -> os.stat_result:
     """Return the metadata of a zone file. Raises `WriteBlocked` if it may not be replaced."""
-    path, target = snapshot.path, snapshot.target
-    status = os.stat(target)
-    if not os.access(target, os.W_OK):
+    path, real_path = snapshot.path, snapshot.realpath
+    file_stat = os.stat(real_path)
+    if not os.access(real_path, os.W_OK):
         # If another user owns the file, advise chown rather than chmod: the replacement file must
         # keep the owner, and only root can give a file to another user.
-        has_other_owner = os.geteuid() not in (0, status.st_uid)
+        has_other_owner = os.geteuid() not in (0, file_stat.st_uid)
         advice = "make the dnslb user its owner (chown)" if has_other_owner else "make it writable"
         cause = f"the zone file {path} is read-only for the dnslb user"
         raise WriteBlocked(Blocker(cause, f"{advice} so that dnslb can update it"))
-    if not os.access(target.parent, os.W_OK | os.X_OK):
-        cause = f"the dnslb user has no write permission for the directory {target.parent}"
+    if not os.access(real_path.parent, os.W_OK | os.X_OK):
+        cause = f"the dnslb user has no write permission for the directory {real_path.parent}"
         fix = (
             "grant write permission on the directory, because dnslb replaces zone files instead "
             "of editing them in place"
         )
         raise WriteBlocked(Blocker(cause, fix))
-    if (links := status.st_nlink) > 1:
+    if (n_links := file_stat.st_nlink) > 1:
         cause = (
-            f"the zone file {path} has {links} hard links. dnslb updates a file by replacing it, "
+            f"the zone file {path} has {n_links} hard links. dnslb updates a file by replacing it, "
             "so the other links would keep the old content"
         )
         raise WriteBlocked(Blocker(cause, "use a symbolic link instead"))
-    return status
+    return file_stat
 
 
-def _owner_refusal(snapshot: FileSnapshot, status: os.stat_result) -> WriteBlocked:
+def _owner_refusal(snapshot: FileSnapshot, file_stat: os.stat_result) -> WriteBlocked:
     cause = (
-        f"dnslb cannot preserve the owner of {snapshot.path} (uid {status.st_uid}, gid "
-        f"{status.st_gid}) when replacing it"
+        f"dnslb cannot preserve the owner of {snapshot.path} (uid {file_stat.st_uid}, gid "
+        f"{file_stat.st_gid}) when replacing it"
     )
     fix = "chown the file to the dnslb user and one of that user's groups"
     return WriteBlocked(Blocker(cause, fix))
@@ -340,20 +340,20 @@ def replace_if_unchanged(temp_file: Path, snapshot: FileSnapshot, data: bytes) -
     `ProviderConflict` if the zone file has changed, and `OutcomeUnknown` if the new file vanishes.
     """
     current_snapshot, _ = read_zone_file(snapshot.path)
-    if (current_snapshot.digest, current_snapshot.target) != (snapshot.digest, snapshot.target):
+    if (current_snapshot.digest, current_snapshot.realpath) != (snapshot.digest, snapshot.realpath):
         raise ProviderConflict(
             f"the zone file {snapshot.path} was modified by another process during the update, so "
             "dnslb did not overwrite it"
         )
     with _convert_os_errors(f"the zone file {snapshot.path}"):
-        os.rename(temp_file, snapshot.target)
+        os.rename(temp_file, snapshot.realpath)
     try:
-        return _snapshot(snapshot.path, snapshot.target, os.stat(snapshot.target), data)
-    except OSError as e:
+        return _snapshot(snapshot.path, snapshot.realpath, os.stat(snapshot.realpath), data)
+    except OSError as error:
         raise OutcomeUnknown(
             f"the zone file {snapshot.path} was replaced, but the new file cannot be found: "
-            f"{e.strerror}"
-        ) from e
+            f"{error.strerror}"
+        ) from error
 
 
 def remove_stale_temp_files(directory: Path) -> None:
@@ -374,44 +374,44 @@ def remove_temp_file(temp_file: Path) -> None:
         os.unlink(temp_file)
 
 
-def _snapshot(path: Path, target: Path, status: os.stat_result, data: bytes) -> FileSnapshot:
+def _snapshot(path: Path, real_path: Path, file_stat: os.stat_result, data: bytes) -> FileSnapshot:
     digest = hashlib.blake2b(data, digest_size=16).digest()
-    return FileSnapshot(path, target, _signature(status), digest, status.st_mtime)
+    return FileSnapshot(path, real_path, _signature(file_stat), digest, file_stat.st_mtime)
 
 
 def _exists(path: Path) -> bool:
     """Return whether ``path`` exists, even as a broken link. Unexpected errors are raised."""
     try:
         os.lstat(path)
-    except OSError as e:
-        if e.errno in (errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG):
+    except OSError as error:
+        if error.errno in (errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG):
             return False
         raise
     return True
 
 
-def _signature(status: os.stat_result) -> tuple[int, ...]:
-    return (status.st_dev, status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
+def _signature(stats: os.stat_result) -> tuple[int, ...]:
+    return (stats.st_dev, stats.st_ino, stats.st_size, stats.st_mtime_ns, stats.st_ctime_ns)
 
 
-def _copy_attributes(snapshot: FileSnapshot, status: os.stat_result, descriptor: int) -> None:
-    temp_status = os.fstat(descriptor)
-    if (temp_status.st_uid, temp_status.st_gid) != (status.st_uid, status.st_gid):
+def _copy_attributes(snapshot: FileSnapshot, file_stat: os.stat_result, descriptor: int) -> None:
+    temp_stat = os.fstat(descriptor)
+    if (temp_stat.st_uid, temp_stat.st_gid) != (file_stat.st_uid, file_stat.st_gid):
         try:
-            os.fchown(descriptor, status.st_uid, status.st_gid)
-        except OSError as e:
-            raise _owner_refusal(snapshot, status) from e
-    for name in _xattr_names(snapshot.target):
+            os.fchown(descriptor, file_stat.st_uid, file_stat.st_gid)
+        except OSError as error:
+            raise _owner_refusal(snapshot, file_stat) from error
+    for name in _xattr_names(snapshot.realpath):
         try:
-            value = os.getxattr(snapshot.target, name)
+            value = os.getxattr(snapshot.realpath, name)
             os.setxattr(descriptor, name, value)
-        except OSError as e:
+        except OSError as error:
             if not name.startswith(_PRIVILEGED_XATTRS):
                 raise ProviderRefusal(
                     f"cannot preserve the extended attribute {name} of {snapshot.path}: "
-                    f"{e.strerror}"
-                ) from e
-    os.fchmod(descriptor, stat.S_IMODE(status.st_mode))
+                    f"{error.strerror}"
+                ) from error
+    os.fchmod(descriptor, stat.S_IMODE(file_stat.st_mode))
 
 
 def _xattr_names(target: Path) -> list[str]:
@@ -432,58 +432,58 @@ def _convert_os_errors(subject: str, missing_hint: str = "") -> Iterator[None]:
         yield
     except ProviderError:
         raise
-    except FileNotFoundError as e:
-        raise ProviderRefusal(f"{subject} does not exist{missing_hint}") from e
-    except OSError as e:
-        kind = ProviderRefusal if e.errno in _PERMANENT_ERRNOS else ProviderTemporary
-        raise kind(f"{subject} cannot be read or written: {e.strerror or e}") from e
+    except FileNotFoundError as error:
+        raise ProviderRefusal(f"{subject} does not exist{missing_hint}") from error
+    except OSError as error:
+        exc_type = ProviderRefusal if error.errno in _PERMANENT_ERRNOS else ProviderTemporary
+        raise exc_type(f"{subject} cannot be read or written: {error.strerror or error}") from error
 
 
 # BIND's journal header (lib/dns/journal.c): a 16-byte format, then first and last (serial, offset).
-_HEADER = struct.Struct(">16sIIII")
+_JOURNAL_HEADER = struct.Struct(">16sIIII")
 _JOURNAL_MAGICS = (b";BIND LOG V9\n", b";BIND LOG V9.2\n")
 # Matches the start of a zone file dumped by BIND, in "relative" or "full" style (masterdump.c).
 _BIND_DUMP_START = re.compile(r"\$ORIGIN \.\n\$TTL \d+\t; |\S+\.\t+ +\d+ IN SOA\t")
 
 
-def last_serial(journal: Path) -> int | None:
+def last_serial(journal_path: Path) -> int | None:
     """Return the newest serial in a BIND journal, or None if its header is invalid.
 
     Raises `OSError` if the journal cannot be read.
     """
-    with journal.open("rb") as file:
-        header = file.read(_HEADER.size)
-    if len(header) < _HEADER.size:
+    with journal_path.open("rb") as file:
+        header = file.read(_JOURNAL_HEADER.size)
+    if len(header) < _JOURNAL_HEADER.size:
         return None
-    magic, _, _, serial, _ = _HEADER.unpack(header)
+    magic, _, _, serial, _ = _JOURNAL_HEADER.unpack(header)
     return serial if magic.rstrip(b"\0") in _JOURNAL_MAGICS else None
 
 
-def reject_dynamic_zone(path: Path, journal: Path, head: str, serial: int | None) -> None:
+def reject_dynamic_zone(path: Path, journal_path: Path, file_head: str, serial: int | None) -> None:
     """Raise `ProviderRefusal` if a zone file with a BIND journal appears to be a dynamic zone.
 
     `named` rewrites the file of a dynamic zone itself, so an edit would be lost or break the zone.
     But it also keeps journals for static zones with ``inline-signing`` or
     ``ixfr-from-differences``, which can be edited normally.
 
-    The zone counts as static only if ``head``, the start of the file, was not written by `named`,
-    and ``serial``, the newest seen in the file, is not older than the journal.
+    The zone counts as static only if ``file_head``, the start of the file, was not written by
+    `named`, and ``serial``, the newest seen in the file, is not older than the journal.
     """
     advice = (
         'For a dynamic zone, use provider = "bind". If the zone is no longer dynamic, remove '
         "the journal with 'rndc sync -clean'"
     )
-    summary = f"the zone file {path} has a BIND journal ({journal.name})"
+    summary = f"the zone file {path} has a BIND journal ({journal_path.name})"
     try:
-        last = last_serial(journal)
+        last = last_serial(journal_path)
     except FileNotFoundError:
         return
-    except OSError as e:
+    except OSError as error:
         raise ProviderRefusal(
-            f"{summary} that cannot be read ({e.strerror}), so dnslb cannot tell whether the "
+            f"{summary} that cannot be read ({error.strerror}), so dnslb cannot tell whether the "
             f"zone is dynamic. Make the journal readable for the dnslb user. {advice}"
-        ) from e
-    if last is None or serial is None or _BIND_DUMP_START.match(head):
+        ) from error
+    if last is None or serial is None or _BIND_DUMP_START.match(file_head):
         raise ProviderRefusal(
             f"{summary}, so the zone appears to be dynamic: named rewrites this file itself, and "
             f"dnslb cannot safely edit it. {advice}"
@@ -524,8 +524,8 @@ class DirectorySync:
                     del self._pending_syncs[directory]
                     try:
                         await trio.to_thread.run_sync(sync_directory, directory)
-                    except OSError as e:
-                        batch.error = e
+                    except OSError as error:
+                        batch.error = error
                     batch.has_ended = True
         if batch.error is not None:
             raise batch.error
@@ -544,7 +544,7 @@ dnslb last read or wrote them. It may block.
 SignaturesByZone = dict[str, Signatures]
 
 
-def size_of(signatures: Signatures) -> int:
+def total_size_bytes(signatures: Signatures) -> int:
     """Return the total size in bytes of the files that ``signatures`` describe."""
     return sum(signature[2] for signature in signatures if signature is not None)
 
@@ -553,16 +553,16 @@ class ZoneFileWatcher:
     """Detects external changes to zone files by polling their metadata.
 
     Each change is reported once, after the files have been stable for one interval, since an editor
-    may still be writing before that. ``in_thread`` runs blocking functions.
+    may still be writing before that. ``run_in_thread`` runs blocking functions.
     """
 
     def __init__(
         self,
-        in_thread: Callable[[Callable[[], SignaturesByZone]], Awaitable[SignaturesByZone]],
+        run_in_thread: Callable[[Callable[[], SignaturesByZone]], Awaitable[SignaturesByZone]],
         get_signatures: GetSignatures,
         clock: Clock,
     ) -> None:
-        self._in_thread = in_thread
+        self._run_in_thread = run_in_thread
         self._get_signatures = get_signatures
         self._clock = clock
         self._reported_signatures: SignaturesByZone = {}
@@ -574,7 +574,7 @@ class ZoneFileWatcher:
             await trio.sleep(pause_s)
             start_mono = self._clock.now().mono
             previous_changes, zones = changes, tuple(listener.zones())
-            changes = await self._in_thread(partial(self._find_changes, zones))
+            changes = await self._run_in_thread(partial(self._find_changes, zones))
             self._reported_signatures = {
                 zone: s for zone, s in self._reported_signatures.items() if zone in changes
             }

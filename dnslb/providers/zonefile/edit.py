@@ -54,11 +54,11 @@ class _InheritedOwnerChanged(WriteBlocked):
 def locate_entries(zone: ZoneText, names: Collection[str]) -> EntryIndexes:
     """Return the entry indexes of each of ``names``, for which ``zone`` must have been parsed."""
     assert zone.names.issuperset(names)
-    indexes: EntryIndexes = {name: [] for name in names}
+    indexes_by_name: EntryIndexes = {name: [] for name in names}
     for i, entry in enumerate(zone.entries):
-        if entry.owner in indexes:
-            indexes[entry.owner].append(i)
-    return indexes
+        if entry.owner in indexes_by_name:
+            indexes_by_name[entry.owner].append(i)
+    return indexes_by_name
 
 
 def rrsets_of(zone: ZoneText, indexes: EntryIndexes) -> dict[RRsetKey, RRset]:
@@ -71,17 +71,17 @@ def rrsets_of(zone: ZoneText, indexes: EntryIndexes) -> dict[RRsetKey, RRset]:
     values: dict[RRsetKey, set[str]] = {}
     ttls: dict[RRsetKey, int] = {}
     for positions in indexes.values():
-        run: set[RRsetKey] = set()
+        keys_in_run: set[RRsetKey] = set()
         for previous_position, position in zip([-1, *positions], positions, strict=False):
             record = zone.entries[position]
             if any(entry.kind != "gap" for entry in zone.entries[previous_position + 1 : position]):
-                run.clear()
+                keys_in_run.clear()
             if record.rtype in MANAGED_RTYPES:
                 key = RRsetKey(record.owner, record.rtype)
                 values.setdefault(key, set()).add(_value_of(record))
-                if key not in run:
+                if key not in keys_in_run:
                     ttls[key] = record.ttl
-                    run.add(key)
+                    keys_in_run.add(key)
     for indirect_record in zone.indirect:
         if indirect_record.owner in indexes and indirect_record.rtype in MANAGED_RTYPES:
             key = RRsetKey(indirect_record.owner, indirect_record.rtype)
@@ -145,7 +145,7 @@ def apply_plan(zone: ZoneText, plan: Plan, path: str, floor_serial: int | None =
     and `ProviderRefusal` if unmanaged text would have to change.
     """
     editor = ZoneTextEditor(zone, {change.key.name for change in plan.changes}, path)
-    plan.check(editor.names)
+    plan.validate(editor.names)
     if plan.zone != zone.zone:
         raise PlanRefused(f"{path} contains the zone {zone.zone}, not {plan.zone}")
     editor.check_file()
@@ -181,20 +181,20 @@ class ZoneTextEditor:
     def edit(self, changes: Sequence[Change]) -> _LineEdits:
         """Plan the line edits for ``changes``. Raises the same errors as `apply_plan`."""
         for change in changes:
-            self._check(change)
+            self._check_change(change)
         try:
-            return self._with_anchors(changes, append=False)
+            return self._plan_line_edits(changes, should_append=False)
         except ProviderRefusal:
             # Retry with the new lines at the end of the file, where no later record can inherit
             # their owner name or TTL.
-            return self._with_anchors(changes, append=True)
+            return self._plan_line_edits(changes, should_append=True)
 
     def cname_conflict(self, name: str) -> Blocker | None:
         """Return why ``name`` cannot hold a CNAME, or None if it can."""
-        return cname_conflict(name, self.zone.zone, self._rtypes[name])
+        return cname_conflict(name, self.zone.zone, self._rtypes_by_owner[name])
 
     @cached_property
-    def _rtypes(self) -> dict[str, set[str]]:
+    def _rtypes_by_owner(self) -> dict[str, set[str]]:
         return _rtypes_by_name(self.zone, self.names)
 
     def line_of(self, position: int) -> int:
@@ -206,7 +206,7 @@ class ZoneTextEditor:
     def _lines_before(self) -> list[int]:
         return [0, *accumulate(entry.text.count("\n") for entry in self.zone.entries)]
 
-    def _check(self, change: Change) -> None:
+    def _check_change(self, change: Change) -> None:
         key, path = change.key, self.path
         if self.rrsets.get(key) != change.before:
             raise ProviderConflict(
@@ -231,20 +231,20 @@ class ZoneTextEditor:
             )
             raise WriteBlocked(Blocker(cause, fix), f"{key} in {path} comes from {source}; {fix}")
 
-    def _with_anchors(self, changes: Sequence[Change], *, append: bool) -> _LineEdits:
+    def _plan_line_edits(self, changes: Sequence[Change], *, should_append: bool) -> _LineEdits:
         indexes = {change.key.name: self.indexes[change.key.name] for change in changes}
         anchors: dict[int, str] = {}
         while True:
-            edit = _LineEdits(self, indexes, append=append)
+            line_edits = _LineEdits(self, indexes, append=should_append)
             for change in changes:
-                edit.change(change, anchors)
+                line_edits.change(change, anchors)
             try:
-                edit.preserve_inheritance()
-                return edit
-            except _InheritedOwnerChanged as e:
-                if e.position in anchors:
+                line_edits.preserve_inheritance()
+                return line_edits
+            except _InheritedOwnerChanged as error:
+                if error.position in anchors:
                     raise
-                anchors[e.position] = e.owner
+                anchors[error.position] = error.owner
 
 
 def _signed_file_blocker(rtype: str, path: str) -> Blocker:
@@ -270,7 +270,7 @@ class _LineEdits:
         self.zone = editor.zone
         self.indexes = indexes
         self.path = editor.path
-        self.append = append
+        self.should_append = append
         self.before: dict[int, ZoneFileEntry] = {}
         self.replacements: dict[int, ZoneFileEntry | None] = {}
         self.after: dict[int, list[ZoneFileEntry]] = {}
@@ -311,15 +311,15 @@ class _LineEdits:
                 values_to_add.append(value)
             self.before[i] = self._build_line(i, key, ttl, values_to_add.pop(0))
         self._reuse_lines(free_indexes, key, ttl, values_to_add)
-        last_index = None if self.append else max(rrset_indexes or siblings, default=None)
+        last_index = None if self.should_append else max(rrset_indexes or siblings, default=None)
         new_entries = [self._build_line(last_index, key, ttl, value) for value in values_to_add]
         if new_entries and last_index is not None:
             self.after.setdefault(last_index, []).extend(new_entries)
         else:
             self.tail_entries += new_entries
 
-    def _reuse_lines(self, slots: Sequence[int], key: RRsetKey, ttl: int, todo: list[str]) -> None:
-        """Overwrite the zone file lines in ``slots`` with the values in ``todo``, and delete the
+    def _reuse_lines(self, slots: Sequence[int], key: RRsetKey, ttl: int, queue: list[str]) -> None:
+        """Overwrite the zone file lines in ``slots`` with the values in ``queue``, and delete the
         lines that are left over.
 
         A line keeps its former value if that value is still needed.
@@ -327,15 +327,15 @@ class _LineEdits:
         for i in slots:
             self.replacements[i] = None
             value = _value_of(self.zone.entries[i])
-            if value in todo:
-                todo.remove(value)
+            if value in queue:
+                queue.remove(value)
                 self.replacements[i] = self._build_line(i, key, ttl, value)
         for i in sorted(slots):
-            if todo and self.replacements[i] is None and not self.append:
-                self.replacements[i] = self._build_line(i, key, ttl, todo.pop(0))
+            if queue and self.replacements[i] is None and not self.should_append:
+                self.replacements[i] = self._build_line(i, key, ttl, queue.pop(0))
 
     def _build_line(
-        self, template_index: int | None, key: RRsetKey, ttl: int, value: str, note: str = ""
+        self, template_index: int | None, key: RRsetKey, ttl: int, value: str, comment: str = ""
     ) -> ZoneFileEntry:
         """Build a record line with explicit owner and TTL, styled like entry ``template_index``."""
         zone = self.zone
@@ -348,7 +348,7 @@ class _LineEdits:
             text = match["head"] + value
         else:
             text = f"{_relative_name(key.name, origin)}\t{ttl}\tIN\t{key.rtype}\t{value}"
-        text += note + zone.newline
+        text += comment + zone.newline
         stated_ttl = DEFAULT_TTL if position > self._default_ttl_index else ttl
         entry = parse_line(text, origin, zone.zone, self.path)
         if (entry.owner, entry.rtype, entry.ttl, _value_of(entry)) != (*key, ttl, value):
@@ -374,16 +374,16 @@ class _LineEdits:
     def edited_entries(self) -> tuple[ZoneFileEntry, ...]:
         """Return the entries of the new file, after `preserve_inheritance`."""
         entries = self.zone.entries
-        result: list[ZoneFileEntry] = []
+        new_file_entries: list[ZoneFileEntry] = []
         next_index = 0
         for start, end, new_entries in self._replaced_ranges:
-            result += entries[next_index:start]
-            result += new_entries
+            new_file_entries += entries[next_index:start]
+            new_file_entries += new_entries
             next_index = end
-        result += entries[next_index:]
+        new_file_entries += entries[next_index:]
         for entry in self.tail_entries:
-            self._append(result, entry)
-        return tuple(result)
+            self._append(new_file_entries, entry)
+        return tuple(new_file_entries)
 
     def _fix_inheritance_from(self, position: int, new_entries: list[ZoneFileEntry]) -> int:
         """Append the entries from ``position`` on to ``new_entries``.
@@ -393,7 +393,7 @@ class _LineEdits:
         Returns the index of the first entry that the edit does not affect.
         """
         entries = self.zone.entries
-        owner, ttl = self._inherited_at(position)
+        owner, ttl = self._inherited_owner_and_ttl(position)
         for i in range(position, len(entries)):
             for candidate in self._entries_at(i):
                 entry = self._with_explicit_fields(i, candidate, owner, ttl)
@@ -419,7 +419,7 @@ class _LineEdits:
         entries += [entry] if entry is not None else []
         return entries + self.after.get(position, [])
 
-    def _inherited_at(self, position: int) -> tuple[str, int]:
+    def _inherited_owner_and_ttl(self, position: int) -> tuple[str, int]:
         """Return the owner and TTL that an entry at ``position`` inherits in the original file."""
         owner, ttl = None, None
         for entry in map(self.zone.entries.__getitem__, range(position - 1, -1, -1)):
@@ -437,14 +437,14 @@ class _LineEdits:
         """Return ``entry``, with its owner name and TTL written out if it would otherwise inherit
         the wrong values from the preceding line.
         """
-        lost_owner = entry.inherits_owner and entry.owner != owner
-        lost_ttl = entry.inherited_ttl is not None and entry.inherited_ttl != ttl
-        if not (lost_owner or lost_ttl):
+        has_lost_owner = entry.inherits_owner and entry.owner != owner
+        has_lost_ttl = entry.inherited_ttl is not None and entry.inherited_ttl != ttl
+        if not (has_lost_owner or has_lost_ttl):
             return entry
         if entry.rtype not in MANAGED_RTYPES or entry.owner not in self.indexes:
-            self._refuse(position, entry, lost_owner)
+            self._raise_blocked(position, entry, has_lost_owner)
         key = RRsetKey(entry.owner, entry.rtype)
-        return self._build_line(position, key, entry.ttl, _value_of(entry), _comment(entry.text))
+        return self._build_line(position, key, entry.ttl, _value_of(entry), _comment_of(entry.text))
 
     def _append(self, entries: list[ZoneFileEntry], entry: ZoneFileEntry) -> None:
         if entries and not entries[-1].text.endswith(("\n", "\r")):
@@ -452,9 +452,9 @@ class _LineEdits:
             entries[-1] = entries[-1]._replace(text=text)
         entries.append(entry)
 
-    def _refuse(self, position: int, entry: ZoneFileEntry, lost_owner: bool) -> NoReturn:
+    def _raise_blocked(self, position: int, entry: ZoneFileEntry, has_lost_owner: bool) -> NoReturn:
         loc = f"{self.path}, line {self._line_of(position)}"
-        if lost_owner:
+        if has_lost_owner:
             cause = (
                 f"{loc}: this {entry.rtype} record inherits its name from a line that dnslb would "
                 "remove"
@@ -474,7 +474,7 @@ def _relative_name(name: str, origin: str) -> str:
     return name + "."
 
 
-def _comment(text: str) -> str:
+def _comment_of(text: str) -> str:
     """Return the trailing comment of a one-line record, with its leading whitespace."""
     match = re.fullmatch(r"[^;()\"\\\n]*?([ \t]*;[^\r\n]*)\r?\n?", text)
     return match[1] if match else ""
@@ -622,13 +622,13 @@ def reject_too_many_types(
 
 def _rtypes_by_name(zone: ZoneText, names: Collection[str]) -> dict[str, set[str]]:
     """Return the record types that exist at each of ``names``."""
-    types: dict[str, set[str]] = {name: set() for name in names}
+    rtypes_by_name: dict[str, set[str]] = {name: set() for name in names}
     for record in _records(zone, locate_entries(zone, names)):
-        types[record.owner].add(record.rtype)
-    return types
+        rtypes_by_name[record.owner].add(record.rtype)
+    return rtypes_by_name
 
 
-def unloadable_rrset_errors(files: disk.ZoneFileLocator, lb: LoadBalancer) -> Iterator[str]:
+def unloadable_rrset_errors(locator: disk.ZoneFileLocator, lb: LoadBalancer) -> Iterator[str]:
     """Yield an error message for each RRset of ``lb`` that `named` would refuse to load.
 
     This assumes that all endpoints are healthy. The zone file is read only if the result depends on
@@ -637,7 +637,7 @@ def unloadable_rrset_errors(files: disk.ZoneFileLocator, lb: LoadBalancer) -> It
     if lb.policy.is_cname:
         # The daemon reports an unreadable directory.
         with contextlib.suppress(ProviderError):
-            if conflict := cname_conflict(lb.name, files.zone_of(lb.name) or "", ()):
+            if conflict := cname_conflict(lb.name, locator.zone_of(lb.name) or "", ()):
                 yield str(conflict)
         return
     for rtype in lb.rtypes:
@@ -648,7 +648,7 @@ def unloadable_rrset_errors(files: disk.ZoneFileLocator, lb: LoadBalancer) -> It
         old_rrset, text, path = None, "", "the zone file"
         # If the file is unreadable, assume that the server enforces BIND's default limits.
         with contextlib.suppress(ProviderError):
-            zone, path = _read_records(files, lb.name)
+            zone, path = _read_records(locator, lb.name)
             old_rrset, text = (
                 rrsets_of(zone, locate_entries(zone, {lb.name})).get(new_rrset.key),
                 zone.text,
@@ -659,11 +659,11 @@ def unloadable_rrset_errors(files: disk.ZoneFileLocator, lb: LoadBalancer) -> It
             yield str(refusal)
 
 
-def _read_records(files: disk.ZoneFileLocator, name: str) -> tuple[ZoneText, str]:
-    zone = files.zone_of(name)
+def _read_records(locator: disk.ZoneFileLocator, name: str) -> tuple[ZoneText, str]:
+    zone = locator.zone_of(name)
     if zone is None:
         raise ProviderRefusal(f"there is no zone file for {name}")
-    path = files.path(zone)
+    path = locator.path(zone)
     snapshot, data = disk.read_zone_file(path)
 
     def read_include(file: str) -> str:

@@ -18,22 +18,22 @@ _ALLOWED_WITH_CNAME = frozenset({"CNAME", "RRSIG", "NSEC", "SIG", "KEY", "NXT"})
 
 
 def find_zone_errors(
-    text: str, zone: str, path: str, include: ReadInclude | None = None
+    text: str, zone: str, path: str, read_include: ReadInclude | None = None
 ) -> Iterator[tuple[int, str]]:
     """Yield the line number and reason of each error; the fallback if BIND's tools are missing.
 
     Raises `ProviderRefusal` if the file cannot be parsed.
     """
-    zone_text = parse_all(text, zone, path, include)
-    aliases = {entry.owner for entry in zone_text.entries if entry.rtype == "CNAME"}
-    aliases |= {record.owner for record in zone_text.indirect if record.rtype == "CNAME"}
+    zone_text = parse_all(text, zone, path, read_include)
+    cname_owners = {entry.owner for entry in zone_text.entries if entry.rtype == "CNAME"}
+    cname_owners |= {record.owner for record in zone_text.indirect if record.rtype == "CNAME"}
     for position, entry in enumerate(zone_text.entries):
-        if (reason := _entry_error(entry, aliases)) is not None:
+        if (reason := _entry_error(entry, cname_owners)) is not None:
             yield zone_text.line_of(position), reason
 
 
 def find_limit_violations(
-    text: str, zone: str, path: str, include: ReadInclude | None = None
+    text: str, zone: str, path: str, read_include: ReadInclude | None = None
 ) -> Iterator[tuple[int, str]]:
     """Yield the line number and reason wherever a name exceeds BIND's record or type limit.
 
@@ -42,7 +42,7 @@ def find_limit_violations(
     """
     if not _may_exceed_limits(text):
         return
-    zone_text = parse_all(text, zone, path, include)
+    zone_text = parse_all(text, zone, path, read_include)
     values_by_rrset: dict[tuple[str, str], set[str]] = {}
     type_counts: Counter[str] = Counter()
     for position, entry in enumerate(zone_text.entries):
@@ -66,28 +66,28 @@ def _may_exceed_limits(text: str) -> bool:
     """
     if text.count("\n") < RECORDS_MAX:
         return False
-    lines: Counter[str] = Counter()
+    line_counts: Counter[str] = Counter()
     owner = ""
     for line in text.split("\n"):
         if line[:1].strip():
             owner = line.split(None, 1)[0].lower()
-        lines[owner] += 1
-    return max(lines.values()) > RECORDS_MAX
+        line_counts[owner] += 1
+    return max(line_counts.values()) > RECORDS_MAX
 
 
-def _entry_error(entry: ZoneFileEntry, aliases: set[str]) -> str | None:
+def _entry_error(entry: ZoneFileEntry, cname_owners: set[str]) -> str | None:
     if entry.kind == "others":
         return "this line has no record type and no data"
     if entry.kind == "gap":
         return None
     if not _RTYPE_PATTERN.fullmatch(entry.rtype):
         return f"expected a record type such as A, found {entry.rtype!r}"
-    if entry.owner in aliases and entry.rtype not in _ALLOWED_WITH_CNAME:
+    if entry.owner in cname_owners and entry.rtype not in _ALLOWED_WITH_CNAME:
         return f"{entry.owner} has a CNAME and other records"
     if entry.rtype in ADDRESS_TYPES and not entry.value.startswith("\\#"):
-        kind = ipaddress.IPv4Address if entry.rtype == "A" else ipaddress.IPv6Address
+        address_class = ipaddress.IPv4Address if entry.rtype == "A" else ipaddress.IPv6Address
         try:
-            kind(entry.value)
+            address_class(entry.value)
         except ValueError:
             return f"{entry.value!r} is not a valid address for an {entry.rtype} record"
         if "_" in entry.owner and not entry.owner.startswith("gc._msdcs."):

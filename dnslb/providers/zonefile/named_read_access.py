@@ -22,15 +22,15 @@ _ACL_XATTR = "system.posix_acl_access"
 class NamedProcess(NamedTuple):
     """The user and group ids of a running `named` process."""
 
-    user: int
-    groups: frozenset[int]
+    uid: int
+    gids: frozenset[int]
 
     @property
     def user_name(self) -> str:
         try:
-            return pwd.getpwuid(self.user).pw_name
+            return pwd.getpwuid(self.uid).pw_name
         except KeyError:
-            return f"uid {self.user}"
+            return f"uid {self.uid}"
 
 
 def running_named_processes(proc_dir: Path = Path("/proc")) -> Iterator[NamedProcess]:
@@ -38,19 +38,19 @@ def running_named_processes(proc_dir: Path = Path("/proc")) -> Iterator[NamedPro
 
     Processes in other containers are not considered.
     """
-    for process in proc_dir.glob("[0-9]*"):
+    for process_dir in proc_dir.glob("[0-9]*"):
         # The process may exit while we read its /proc entry.
         with contextlib.suppress(OSError, KeyError, ValueError):
-            if (process / "comm").read_text() != "named\n":
+            if (process_dir / "comm").read_text() != "named\n":
                 continue
-            lines = (process / "status").read_text().splitlines()
+            lines = (process_dir / "status").read_text().splitlines()
             fields = {
                 key: value.split() for key, _, value in (line.partition(":") for line in lines)
             }
             if len(fields["NSpid"]) == 1 and not int(fields["CapEff"][0], 16) & _DAC_BYPASS_CAPS:
                 # The fourth Uid and Gid fields are the ids used for file system access.
-                groups = frozenset(map(int, [fields["Gid"][3], *fields["Groups"]]))
-                yield NamedProcess(int(fields["Uid"][3]), groups)
+                gids = frozenset(map(int, [fields["Gid"][3], *fields["Groups"]]))
+                yield NamedProcess(int(fields["Uid"][3]), gids)
 
 
 def find_denied_process(servers: Iterable[NamedProcess], file: Path) -> NamedProcess | None:
@@ -74,9 +74,9 @@ def find_denied_process(servers: Iterable[NamedProcess], file: Path) -> NamedPro
 
 def _has_permission(server: NamedProcess, path: Path, mode_bit: int) -> bool:
     """Return whether ``server`` has the permission ``mode_bit``, given as an S_I*OTH mode bit."""
-    status = os.stat(path)
-    if server.user == status.st_uid:
+    file_stat = os.stat(path)
+    if server.uid == file_stat.st_uid:
         mode_bit <<= 6
-    elif status.st_gid in server.groups:
+    elif file_stat.st_gid in server.gids:
         mode_bit <<= 3
-    return bool(status.st_mode & mode_bit) or _ACL_XATTR in os.listxattr(path)
+    return bool(file_stat.st_mode & mode_bit) or _ACL_XATTR in os.listxattr(path)

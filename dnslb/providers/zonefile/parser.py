@@ -31,7 +31,7 @@ _ZONE_CUT_TYPES = frozenset({"NS", "DNAME"})
 _SIGNED_TYPES = frozenset({"RRSIG", "NSEC", "NSEC3", "ZONEMD"})
 _INSPECTED_TYPES = _ZONE_CUT_TYPES | _SIGNED_TYPES | {"SOA", "TYPE2", "TYPE6", "TYPE39"}
 _GENERATED_TYPES = frozenset({"A", "AAAA", "CNAME"})
-_GENERIC_TYPES = {
+_RTYPE_BY_GENERIC_NAME = {
     "TYPE1": "A",
     "TYPE2": "NS",
     "TYPE5": "CNAME",
@@ -39,7 +39,7 @@ _GENERIC_TYPES = {
     "TYPE28": "AAAA",
     "TYPE39": "DNAME",
 }
-_CLASSES = ("IN", "CLASS1")
+_IN_CLASS_NAMES = ("IN", "CLASS1")
 
 # The patterns below avoid \s, which would match the bytes 0x85 and 0xA0 within UTF-8 names. They
 # use atomic groups, because possessive quantifiers on groups are broken in Python 3.11.2 (Debian
@@ -48,7 +48,7 @@ _QUOTED = r'"(?>(?:[^"\\\r\n]++|\\.)*)"'
 _PAREN_GROUP = rf'\((?>(?:[^;()"\\]++|{_QUOTED}|\\.|;[^\n]*+)*)\)'
 _REST = rf'(?>(?:[^;()"\\\r\n]++|{_QUOTED}|\\[^\r\n]?+|;[^\n]*+|{_PAREN_GROUP})*)(?:\r\n?+|\n|\Z)'
 _TTL = r"(?>(?:(\d[0-9A-Za-z]*+)[ \t]++)?)"
-_ENTRY = re.compile(
+_ENTRY_PATTERN = re.compile(
     # Blank lines and comments, which set no capture group.
     r"(?>(?:[ \t]*+(?>(?:;[^\n]*+)?)(?:\r\n?+|\n))+)"
     # A record in simple form, with its name (group 1), TTL (2 or 3) and type (4).
@@ -62,10 +62,10 @@ _ENTRY = re.compile(
 _PLAIN_GROUP, _LONG_GROUP = 4, 6
 _SYNTAX_TOKEN = re.compile(r'"(?>(?:[^"\\]++|\\.)*)"|;[^\n]*+|\\[^\r\n]|["()]|\r\n?+|\n', re.DOTALL)
 _WORD = re.compile(r'"(?>(?:[^"\\]++|\\.)*)"|;[^\n]*+|(?>(?:[^ \t\r\n;()"\\]++|\\.)+)', re.DOTALL)
-_ESCAPE = re.compile(r"\\(\d{3}|.)", re.DOTALL)
+_ESCAPE_PATTERN = re.compile(r"\\(\d{3}|.)", re.DOTALL)
 _TTL_PATTERN = re.compile(r"\d+|(?:\d+[wdhms])+", re.IGNORECASE)
 _TTL_PART = re.compile(r"(\d+)([wdhms]?)", re.IGNORECASE)
-_SECONDS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86_400, "w": 604_800}
+_SECONDS_PER_UNIT = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86_400, "w": 604_800}
 _BYTE_ORDER_MARK = "\xef\xbb\xbf"
 _UTF_16_MARKS = ("\xff\xfe", "\xfe\xff")
 
@@ -128,7 +128,7 @@ class ZoneText(NamedTuple):
     """The record type (NS or DNAME) at each name that is delegated or redirected."""
     dnssec_rtype: str
     """A record type that shows that the file is already signed, or ""."""
-    servers: tuple[str, ...] = ()
+    name_servers: tuple[str, ...] = ()
     """The host names in the zone's own NS records."""
 
     @property
@@ -142,7 +142,7 @@ class ZoneText(NamedTuple):
     def line_of(self, position: int) -> int:
         """Return the line number of the first record in the entry at ``position``."""
         text = self.entries[position].text
-        gap = _ENTRY.match(text)
+        gap = _ENTRY_PATTERN.match(text)
         lines_before = sum(entry.text.count("\n") for entry in self.entries[:position])
         return 1 + lines_before + (gap[0].count("\n") if gap and gap.lastindex is None else 0)
 
@@ -158,25 +158,25 @@ def parse(
     return _scan_file(_Scan(zone, frozenset(names), path, include), text)
 
 
-def parse_all(text: str, zone: str, path: str, include: ReadInclude | None = None) -> ZoneText:
+def parse_all(text: str, zone: str, path: str, read_include: ReadInclude | None = None) -> ZoneText:
     """Parse a zone file, with an entry for every record and its raw data as the ``value``.
 
     Lines without a record type stay in entries of the kind ``others``. Raises `ProviderRefusal` if
     the file cannot be parsed.
     """
-    return _scan_file(_RecordScan(zone, _AnyName(), path, include), text)
+    return _scan_file(_RecordScan(zone, _AnyName(), path, read_include), text)
 
 
 def owners_and_types(
-    text: str, zone: str, path: str, names: Collection[str], include: ReadInclude
+    text: str, zone: str, path: str, names: Collection[str], read_include: ReadInclude
 ) -> set[tuple[str, str]]:
     """Return the name and type of every record in a zone file.
 
     Records that $GENERATE produces are included only if they are at one of ``names``.
     """
-    scan = _OwnerScan(zone, frozenset(names), path, include)
+    scan = _OwnerScan(zone, frozenset(names), path, read_include)
     scan.read(text)
-    return scan.owners | {(record.owner, record.rtype) for record in scan.indirect_records}
+    return scan.rrset_keys | {(record.owner, record.rtype) for record in scan.indirect_records}
 
 
 def _scan_file(scan: _Scan, text: str) -> ZoneText:
@@ -196,7 +196,7 @@ def _scan_file(scan: _Scan, text: str) -> ZoneText:
         newline,
         scan.zone_cuts,
         scan.dnssec_rtype,
-        tuple(scan.servers),
+        tuple(scan.ns_hosts),
     )
 
 
@@ -224,14 +224,14 @@ class _Scan:
     """
 
     tracks_owners = False
-    """Whether to collect all owner names in ``owners``, which slows the scan down."""
+    """Whether to collect all owner names in ``rrset_keys``, which slows the scan down."""
 
     def __init__(
         self,
         zone: str,
         names: frozenset[str],
         path: str,
-        include: ReadInclude | None,
+        read_include: ReadInclude | None,
         origin: str | None = None,
         depth: int = 0,
     ) -> None:
@@ -241,8 +241,8 @@ class _Scan:
         self.entries: list[ZoneFileEntry] = []
         self.indirect_records: list[IndirectRecord] = []
         self.zone_cuts: dict[str, str] = {}
-        self.servers: list[str] = []
-        self.owners: set[tuple[str, str]] = set()
+        self.ns_hosts: list[str] = []
+        self.rrset_keys: set[tuple[str, str]] = set()
         self.dnssec_rtype = ""
         self.soa_count = 0
         self.owner = f"{zone}."
@@ -250,12 +250,12 @@ class _Scan:
         self.may_borrow = True
         self.last_ttl = NO_TTL
         self._origin = f"{zone}." if origin is None else origin
-        self._include = include
+        self._include = read_include
         self._depth = depth
         absolute_names = (f"{name}." for name in names)
         self._wanted_names = names if isinstance(names, _AnyName) else frozenset(absolute_names)
         self._text = ""
-        self._after_generate = False
+        self._is_after_generate = False
         # The fields below describe the current block of unmanaged text, which is copied unchanged.
         self._block_start = 0
         self._has_records = False
@@ -281,9 +281,9 @@ class _Scan:
         wanted_names, owner, tracks_owners = self._wanted_names, self.owner, self.tracks_owners
         suffix = "." + self._origin.removeprefix(".")
         is_ours = owner in wanted_names
-        for match in _ENTRY.finditer(self._text, position):
-            kind = match.lastindex
-            if kind == _PLAIN_GROUP:
+        for match in _ENTRY_PATTERN.finditer(self._text, position):
+            group_index = match.lastindex
+            if group_index == _PLAIN_GROUP:
                 name, first_ttl, second_ttl, rtype, _, _ = match.groups()
                 if name is not None:
                     if name == "@":
@@ -297,13 +297,13 @@ class _Scan:
                     self._add_record(match.start(), match.end(), ttl, rtype, match.end(4))
                 else:
                     self._has_records = True
-            elif kind is not None:
+            elif group_index is not None:
                 self.owner = owner
                 start, end = match.span()
-                if kind == _LONG_GROUP:
+                if group_index == _LONG_GROUP:
                     end = self._end_of_entry(start)
                 self._read_complex_entry(start, end)
-                if kind == _LONG_GROUP:
+                if group_index == _LONG_GROUP:
                     return end
                 owner, suffix = self.owner, "." + self._origin.removeprefix(".")
                 is_ours = owner in wanted_names
@@ -341,32 +341,32 @@ class _Scan:
         )
 
     def _raise_at(self, position: int, reason: str) -> NoReturn:
-        line = self._text.count("\n", 0, position) + 1
-        raise ProviderRefusal(f"{self.path}, line {line}: {reason}")
+        line_number = self._text.count("\n", 0, position) + 1
+        raise ProviderRefusal(f"{self.path}, line {line_number}: {reason}")
 
     # ------------------------------------------------------------------------- single entries
 
-    def _add_record(self, start: int, end: int, ttl: str | None, rtype: str, data: int) -> None:
+    def _add_record(self, start: int, end: int, ttl: str | None, rtype: str, pos: int) -> None:
         """Process a record that may matter to dnslb, such as an SOA, a delegation or a record at a
         requested name.
 
-        ``data`` is the offset in the text at which the record's data begins.
+        ``pos`` is the offset in the text at which the record's data begins.
         """
-        rtype = _GENERIC_TYPES.get(rtype.upper(), rtype.upper())
+        rtype = _RTYPE_BY_GENERIC_NAME.get(rtype.upper(), rtype.upper())
         owner = self.owner[:-1]
         if self.tracks_owners:
-            self.owners.add((owner, rtype))
+            self.rrset_keys.add((owner, rtype))
         own_ttl = None if ttl is None else _to_seconds(ttl)
         is_wanted, is_soa = self.owner in self._wanted_names, rtype == "SOA" and owner == self.zone
         if is_wanted:
             self._check_owner(start)
-        self._note_zone_structure(owner, rtype, data, end)
+        self._note_zone_structure(owner, rtype, pos, end)
         if not (is_wanted or is_soa):
             self._has_records = True
             self._track_skipped_ttl(*self._track_ttl(own_ttl))
             return
         self._flush_text_block(start)
-        tokens = [self._text[data + a : data + b] for a, b in word_spans(self._text[data:end])]
+        tokens = [self._text[pos + a : pos + b] for a, b in word_spans(self._text[pos:end])]
         if is_soa:
             self.soa_count += 1
             if own_ttl is None and self.default_ttl is None and self.last_ttl == NO_TTL:
@@ -383,7 +383,7 @@ class _Scan:
                 owner,
                 rtype,
                 effective_ttl,
-                self._value(start, rtype, tokens),
+                self._parse_value(start, rtype, tokens),
                 self._origin[:-1],
                 inherited_ttl,
                 stated_ttl,
@@ -392,13 +392,13 @@ class _Scan:
         self._block_start = end
         self._has_records = False
 
-    def _note_zone_structure(self, owner: str, rtype: str, data: int, end: int) -> None:
+    def _note_zone_structure(self, owner: str, rtype: str, pos: int, end: int) -> None:
         """Note a delegation, a name server of the zone, or a sign that the zone is signed."""
         if rtype in _ZONE_CUT_TYPES and (owner != self.zone or rtype == "DNAME"):
             self.zone_cuts[owner] = rtype
         elif rtype == "NS":
-            for a, b in word_spans(self._text[data:end])[:1]:
-                self.servers.append(_to_fqdn(self._text[data + a : data + b], self._origin)[:-1])
+            for lo, hi in word_spans(self._text[pos:end])[:1]:
+                self.ns_hosts.append(_to_fqdn(self._text[pos + lo : pos + hi], self._origin)[:-1])
         if rtype in _SIGNED_TYPES:
             self.dnssec_rtype = self.dnssec_rtype or rtype
 
@@ -408,8 +408,8 @@ class _Scan:
         Some use the last generated name, while `named` uses the owner before the directive.
         """
         if self._text[start] not in " \t":
-            self._after_generate = False
-        elif self._after_generate:
+            self._is_after_generate = False
+        elif self._is_after_generate:
             self._raise_at(
                 start,
                 "the record's name is ambiguous after $GENERATE; start the line with its name",
@@ -450,7 +450,7 @@ class _Scan:
         self._block_start, self._has_records = end, False
         self._inherited_ttl = self._explicit_ttl = None
 
-    def _value(self, start: int, rtype: str, words: list[str]) -> str:
+    def _parse_value(self, start: int, rtype: str, words: list[str]) -> str:
         if rtype == "SOA":
             return words[2] if len(words) > 2 else ""
         if rtype == "CNAME" and len(words) == 1:
@@ -520,36 +520,36 @@ class _Scan:
                 self.indirect_records.append(IndirectRecord(*fields, f"the included file {file}"))
         self.indirect_records += child_scan.indirect_records
         self.zone_cuts.update(child_scan.zone_cuts)
-        self.servers += child_scan.servers
-        self.owners |= child_scan.owners
+        self.ns_hosts += child_scan.ns_hosts
+        self.rrset_keys |= child_scan.rrset_keys
         self.dnssec_rtype = self.dnssec_rtype or child_scan.dnssec_rtype
         self.default_ttl, self.last_ttl = child_scan.default_ttl, child_scan.last_ttl
         self.may_borrow = child_scan.may_borrow
 
     def _read_generate(self, start: int, tokens: list[str]) -> None:
         """Process the directive ``$GENERATE range name [TTL] [class] type data``."""
-        self._after_generate = True
+        self._is_after_generate = True
         type_index, ttl = _find_type_and_ttl(tokens, 3)
         if type_index >= len(tokens):
             return
         own_ttl = None if ttl is None else _to_seconds(ttl)
         self._track_skipped_ttl(*self._track_ttl(own_ttl))
-        rtype = _GENERIC_TYPES.get(tokens[type_index].upper(), tokens[type_index].upper())
+        rtype = _RTYPE_BY_GENERIC_NAME.get(tokens[type_index].upper(), tokens[type_index].upper())
         if rtype not in _ZONE_CUT_TYPES and not self._may_generate_wanted_name(tokens[2]):
             return
         effective_ttl = self.last_ttl if self.default_ttl is None else self.default_ttl
         effective_ttl = max(effective_ttl if own_ttl is None else own_ttl, 0)
-        data = " ".join(tokens[type_index + 1 :])
+        rdata = " ".join(tokens[type_index + 1 :])
         try:
-            for owner, value in expand_generate(tokens[1], tokens[2], rtype, data, self._origin):
+            for owner, value in expand_generate(tokens[1], tokens[2], rtype, rdata, self._origin):
                 if rtype in _ZONE_CUT_TYPES:
                     self.zone_cuts[owner] = rtype
                 elif owner in self.names:
                     self.indirect_records.append(
                         IndirectRecord(owner, rtype, effective_ttl, value, "$GENERATE")
                     )
-        except ValueError as e:
-            self._raise_at(start, f"cannot expand this $GENERATE: {e}")
+        except ValueError as error:
+            self._raise_at(start, f"cannot expand this $GENERATE: {error}")
 
     def _may_generate_wanted_name(self, template: str) -> bool:
         """Return whether this $GENERATE template could produce one of the requested names."""
@@ -581,7 +581,7 @@ class _RecordScan(_Scan):
         when only looking for errors.
         """
 
-    def _value(self, start: int, rtype: str, words: list[str]) -> str:
+    def _parse_value(self, start: int, rtype: str, words: list[str]) -> str:
         return words[2] if rtype == "SOA" and len(words) > 2 else " ".join(words)
 
 
@@ -595,7 +595,7 @@ def _find_type_and_ttl(tokens: list[str], start: int) -> tuple[int, str | None]:
     while index < min(start + 2, len(tokens)):
         if ttl is None and _TTL_PATTERN.fullmatch(tokens[index]):
             ttl = tokens[index]
-        elif tokens[index].upper() not in _CLASSES:
+        elif tokens[index].upper() not in _IN_CLASS_NAMES:
             break
         index += 1
     return index, ttl
@@ -609,7 +609,7 @@ def _to_seconds(ttl: str) -> int | None:
     """
     if len(ttl) > 63 or not _TTL_PATTERN.fullmatch(ttl):
         return None
-    total_s = sum(int(n) * _SECONDS[unit.lower()] for n, unit in _TTL_PART.findall(ttl))
+    total_s = sum(int(n) * _SECONDS_PER_UNIT[unit.lower()] for n, unit in _TTL_PART.findall(ttl))
     return total_s if total_s <= TTL_MAX else 0
 
 
@@ -623,7 +623,7 @@ def _to_fqdn(token: str, origin: str) -> str:
     if name == "@":
         return origin
     if "\\" in name:
-        name = _ESCAPE.sub(_unescape, name)
+        name = _ESCAPE_PATTERN.sub(_unescape, name)
     if name[-1:] != "." or name.endswith("\\."):
         name = f"{name}.{origin.removeprefix('.')}"
     return name.lower()
@@ -643,8 +643,8 @@ def _to_value(rtype: str, tokens: list[str]) -> str:
 
         try:
             text = dns.rdata.from_text("IN", rtype, " ".join(tokens)).to_text()
-        except dns.exception.DNSException as e:
-            raise ValueError(str(e)) from e
+        except dns.exception.DNSException as error:
+            raise ValueError(str(error)) from error
         return text.removesuffix(".").lower()
     if len(tokens) != 1 or rtype == "CNAME":
         raise ValueError
@@ -662,7 +662,7 @@ _GENERATE_PLACEHOLDER = re.compile(
 
 
 def expand_generate(
-    range_text: str, template: str, rtype: str, data: str, origin: str
+    range_text: str, name_template: str, rtype: str, rdata_template: str, origin: str
 ) -> Iterator[tuple[str, str]]:
     """Yield the owner and value of each record that a $GENERATE directive produces in `named`.
 
@@ -675,15 +675,15 @@ def expand_generate(
     start, stop, step = int(match[1]), int(match[2]), int(match[3] or 1)
     if step < 1 or stop < start or (stop - start) // step >= GENERATED_RECORDS_MAX:
         raise ValueError(f"the range must produce 1 to {GENERATED_RECORDS_MAX} records")
-    if not data:
+    if not rdata_template:
         raise ValueError(f"the {rtype} record has no data")
     for counter in range(start, stop + 1, step):
-        value = _fill_template(data, counter)
+        value = _fill_template(rdata_template, counter)
         if rtype == "CNAME":
             value = _to_fqdn(value, origin)[:-1]
         elif rtype in ADDRESS_TYPES:
             value = _to_value(rtype, [_unquote(value)])
-        yield _to_fqdn(_fill_template(template, counter), origin)[:-1], value
+        yield _to_fqdn(_fill_template(name_template, counter), origin)[:-1], value
 
 
 def _fill_template(template: str, counter: int) -> str:

@@ -52,7 +52,7 @@ from dnslb.providers.zonefile.zone_lookup_batching import BatchedZoneLookup
 
 RELOAD_S_MAX = 12.0
 """How long a write waits for the reload command, which may be busy with many other zones."""
-CATCH_UP_S = 2.0
+CATCH_UP_INTERVAL_S = 2.0
 
 
 class _ReadinessResult(NamedTuple):
@@ -66,7 +66,7 @@ class _ReadinessResult(NamedTuple):
     blockers: Mapping[RRsetKey, Blocker]
 
 
-def _command_of(text: str | None) -> ReloadCommand | None:
+def _parse_reload_command(text: str | None) -> ReloadCommand | None:
     return None if text is None else ReloadCommand(text)
 
 
@@ -106,9 +106,9 @@ class ZoneFileProvider(
         verify_timeout_s: float = 0.0,
         dry_run: bool = False,
     ) -> None:
-        self._files = files = disk.ZoneFileLocator(directory, zone_paths)
-        self._versions = versions = ZoneVersionStore(state_file)
-        configured_command = _command_of(reload_command)
+        self._locator = locator = disk.ZoneFileLocator(directory, zone_paths)
+        self._versions = store = ZoneVersionStore(state_file)
+        configured_command = _parse_reload_command(reload_command)
         command = None if dry_run else configured_command
         self._dry_run = dry_run
         self.capabilities = Capabilities(
@@ -126,29 +126,29 @@ class ZoneFileProvider(
         self._change_listener: ZoneChangeListener | None = None
         self._readiness_results: dict[str, _ReadinessResult] = {}
         self._load_monitor = query_serials and LoadedSerialMonitor(
-            self._zones, query_serials, files.path, self._has_other_alert, clock
+            self._managed_zones, query_serials, locator.path, self._has_other_alert, clock
         )
         self._broken_file_monitor = monitor = BrokenFileMonitor(
-            self._zones, self._file_versions, query_serials, clock
+            self._managed_zones, self._file_versions, query_serials, clock
         )
-        self._risky_changes = RiskyChangeReview(files, versions, query_serials, clock)
+        self._risk_review = RiskyChangeReview(locator, store, query_serials, clock)
         self._cache = cache = ZoneFileCache(
-            files, versions, monitor, self._load_monitor, self._risky_changes.forget_proven, clock
+            locator, store, monitor, self._load_monitor, self._risk_review.forget_proven, clock
         )
-        self._writer = ZoneFileWriter(files, cache, versions, self._probe, self._install)
-        self._reloads = ReloadQueue(command, files.path, cache.digest_of, versions)
+        self._writer = ZoneFileWriter(locator, cache, store, self._probe, self._install)
+        self._reloads = ReloadQueue(command, locator.path, cache.digest_of, store)
         self._stale_serial_monitor = StaleSerialMonitor(
-            self._zones, cache.blocking_serial, files.path, clock
+            self._managed_zones, cache.blocking_serial, locator.path, clock
         )
         # Zone lookups get their own thread, so that they do not queue behind reads.
         self._lookup = BatchedZoneLookup(
             partial(trio.to_thread.run_sync, limiter=trio.CapacityLimiter(1))
         )
 
-    def use_reload_command(self, text: str | None) -> None:
+    def set_reload_command(self, text: str | None) -> None:
         """Switch to another reload command. Raises `ConfigError` if it is invalid."""
         if text != (self._probe.command and self._probe.command.text):
-            command = _command_of(text)
+            command = _parse_reload_command(text)
             self._reloads.set_command(None if self._dry_run else command)
             self._probe.set_command(command)
 
@@ -169,7 +169,7 @@ class ZoneFileProvider(
         scan: bool = False,
         configured: frozenset[RRsetKey] = frozenset(),
     ) -> ZoneReading:
-        read = partial(self._read, zone, names, cname_names(configured))
+        read = partial(self._read_zone, zone, names, cname_names(configured))
         return await self._cache.once_quiet(lambda wall: self._cache.in_thread(partial(read, wall)))
 
     async def rehearse(self, zone: str, names: Collection[str]) -> str:
@@ -178,7 +178,7 @@ class ZoneFileProvider(
         Nothing is tested here, because `read` has already checked the permissions.
         """
         await trio.lowlevel.checkpoint()
-        return f"dnslb has permission to replace {self._files.path(zone)}"
+        return f"dnslb has permission to replace {self._locator.path(zone)}"
 
     async def validate(self, zone: str) -> Caveat | None:
         """Check the content of a zone's file after `read`; see `BrokenFileMonitor.check_now`."""
@@ -199,30 +199,30 @@ class ZoneFileProvider(
         gate protect them.
         """
         self._broken_file_monitor.pause_for_write()
-        write = await self._writer.prepare(plan, self._clock.now().wall)
+        prepared_file = await self._writer.prepare(plan, self._clock.now().wall)
         try:
-            before, reloads = self._cache.by_zone[plan.zone].text, self._reloads.command is not None
-            await self._risky_changes.validate(write, before, reloads=reloads)
+            prev, reloads = self._cache.by_zone[plan.zone].text, self._reloads.command is not None
+            await self._risk_review.validate(prepared_file, prev, reloads=reloads)
         except BaseException:
-            await write.aclose()
+            await prepared_file.aclose()
             raise
-        return write
+        return prepared_file
 
     def _probed_file(self, zone: str) -> ProbedFile | None:
         cached_file = self._cache.by_zone.get(zone)
         if cached_file is None or not can_hold_marker(cached_file.text):
             return None
         return ProbedFile(
-            self._files.path(zone), find_marker(cached_file.text), self._versions.serials(zone)
+            self._locator.path(zone), find_marker(cached_file.text), self._versions.serials(zone)
         )
 
     async def review(self, plan: Plan) -> Rollback | None:
-        return await self._risky_changes.review(plan)
+        return await self._risk_review.review(plan)
 
     async def run(self, alerts: Alerts) -> None:
         """Retry failed reload commands and maintain the zone file alerts, until cancelled."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._risky_changes.alerts.run, alerts)
+            nursery.start_soon(self._risk_review.alerts.run, alerts)
             nursery.start_soon(self._broken_file_monitor.run, alerts)
             nursery.start_soon(self._stale_serial_monitor.run, alerts)
             nursery.start_soon(self._reloads.run, alerts)
@@ -236,18 +236,18 @@ class ZoneFileProvider(
         self._change_listener = listener
         self._probe.set_listener(listener)
         async with trio.open_nursery() as nursery:
-            files = ZoneFileWatcher(
+            watcher = ZoneFileWatcher(
                 self._cache.in_thread, self._cache.watched_signatures, self._clock
             )
-            nursery.start_soon(files.run, listener)
+            nursery.start_soon(watcher.run, listener)
             while True:
-                await trio.sleep(CATCH_UP_S)
+                await trio.sleep(CATCH_UP_INTERVAL_S)
                 await self._reloads.reload_stale_zones(listener.zones())
 
     async def name_servers(self, zone: str) -> tuple[str, ...]:
         """Return the host names in the zone's NS records. Raises `ProviderError`."""
         return await self._cache.in_thread(
-            lambda: self._cache.read_uncached(zone, frozenset()).servers
+            lambda: self._cache.read_uncached(zone, frozenset()).name_servers
         )
 
     async def addresses(self, host: str) -> tuple[str, ...] | None:
@@ -257,7 +257,7 @@ class ZoneFileProvider(
         """
 
         def read_addresses() -> tuple[str, ...] | None:
-            zone, names = self._files.zone_of(host), frozenset({host})
+            zone, names = self._locator.zone_of(host), frozenset({host})
             if zone is None:
                 return None
             text = self._cache.read_uncached(zone, names)
@@ -275,7 +275,7 @@ class ZoneFileProvider(
         await self._reloads.aclose()
         await self._versions.save()
 
-    def _zones(self) -> Collection[str]:
+    def _managed_zones(self) -> Collection[str]:
         """Return the zones that this instance currently manages."""
         return () if self._change_listener is None else self._change_listener.zones()
 
@@ -287,15 +287,15 @@ class ZoneFileProvider(
     async def _file_versions(self, zones: Sequence[str]) -> dict[str, FileVersion]:
         return await self._cache.in_thread(partial(self._cache.file_versions, zones))
 
-    def _read(
+    def _read_zone(
         self, zone: str, names: frozenset[str], alias_names: frozenset[str], now_wall: float
     ) -> ZoneReading:
         cached_file = self._cache.load_for_controller(zone, names, now_wall)
-        editor = ZoneTextEditor(cached_file.text, names, str(self._files.path(zone)))
-        trial_blockers = self._blockers(cached_file, editor, names)
+        editor = ZoneTextEditor(cached_file.text, names, str(self._locator.path(zone)))
+        trial_blockers = self._find_blockers(cached_file, editor, names)
         blockers = with_cname_blockers(trial_blockers, alias_names, editor.cname_conflict)
-        ours = (key for key in editor.rrsets if (key.rtype == CNAME) == (key.name in alias_names))
-        can_write = any(key not in blockers for key in ours)
+        keys = (key for key in editor.rrsets if (key.rtype == CNAME) == (key.name in alias_names))
+        can_write = any(key not in blockers for key in keys)
         if (reload_blocker := self._probe.blocker(zone)) is not None:
             trial_blockers = {**block_names(names, reload_blocker), **trial_blockers}
             blockers = with_cname_blockers(trial_blockers, alias_names, editor.cname_conflict)
@@ -311,7 +311,7 @@ class ZoneFileProvider(
             needs_test_write=can_write and self._probe.wants_write(zone),
         )
 
-    def _blockers(
+    def _find_blockers(
         self, cached_file: CachedFile, editor: ZoneTextEditor, names: frozenset[str]
     ) -> Mapping[RRsetKey, Blocker]:
         """Return the RRsets that could not fail over, each with the reason.
@@ -331,24 +331,24 @@ class ZoneFileProvider(
             return {**block_names(names, blocker_of(error)), **result.blockers}
         return result.blockers
 
-    async def _install(self, write: PreparedZoneFile) -> WriteReceipt:
+    async def _install(self, prepared_file: PreparedZoneFile) -> WriteReceipt:
         """Install a prepared zone file and reload the zone. Called by `PreparedZoneFile.send`."""
-        zone = write.plan.zone
+        zone = prepared_file.plan.zone
         self._broken_file_monitor.pause_for_write()
-        cached_file = await self._writer.replace_file(write)
+        cached_file = await self._writer.replace_file(prepared_file)
         # Without a reload command, the name server must notice the new file by itself, so use the
         # reload test's time limit.
         self._cache.record_version(
             cached_file, OWN_WRITE_LOAD_S if self._reloads.command else self._probe.load_s_max
         )
-        if write.marker is not None:
-            self._probe.note_written(zone, write.marker)
+        if prepared_file.marker is not None:
+            self._probe.note_written(zone, prepared_file.marker)
         failure = None
-        self._risky_changes.pending_writes.pop(zone, None)
+        self._risk_review.pending_writes.pop(zone, None)
         with trio.move_on_after(RELOAD_S_MAX) as timeout_scope:
             failure = await self._reloads.reload(zone)
-        if write.risky and failure is None and not timeout_scope.cancelled_caught:
-            self._risky_changes.pending_writes[zone] = write
-        rrsets = tuple(c.after for c in write.plan.changes if c.after is not None)
+        if prepared_file.risks and failure is None and not timeout_scope.cancelled_caught:
+            self._risk_review.pending_writes[zone] = prepared_file
+        rrsets = tuple(c.after for c in prepared_file.plan.changes if c.after is not None)
         notices = () if failure is None else (failure,)
         return WriteReceipt(rrsets=rrsets, basis=cached_file.snapshot.digest, notices=notices)

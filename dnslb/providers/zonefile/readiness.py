@@ -9,7 +9,7 @@ from dnslb.errors import ProviderRefusal
 from dnslb.model.cname import CNAME
 from dnslb.model.dns.readiness import Blocker, blocker_of
 from dnslb.model.dns.records import Change, RRsetKey
-from dnslb.providers.common.readiness_trial import block_names, refused_changes, trial_withdrawal
+from dnslb.providers.common.readiness_trial import block_names, find_blockers, trial_withdrawal
 from dnslb.providers.zonefile.edit import ZoneTextEditor
 
 ADDRESSES_TRIED_MAX = 8
@@ -25,7 +25,7 @@ def text_blockers(editor: ZoneTextEditor) -> dict[RRsetKey, Blocker]:
         editor.check_file()
     except ProviderRefusal as refusal:
         return block_names(editor.names, blocker_of(refusal))
-    return refused_changes(_trial_changes(editor), lambda change: editor.edit([change]))
+    return find_blockers(_trial_changes(editor), lambda change: editor.edit([change]))
 
 
 def _trial_changes(editor: ZoneTextEditor) -> Iterator[Change]:
@@ -35,11 +35,11 @@ def _trial_changes(editor: ZoneTextEditor) -> Iterator[Change]:
             if key.rtype == CNAME and not editor.cname_conflict(key.name):
                 yield trial_withdrawal(rrset)
             continue
-        trial = trial_withdrawal(rrset)
-        yield trial
+        trial_change = trial_withdrawal(rrset)
+        yield trial_change
         for address in rrset.values[1:ADDRESSES_TRIED_MAX]:
             values = tuple(value for value in rrset.values if value != address)
-            yield replace(trial, after=replace(rrset, values=values))
+            yield replace(trial_change, after=replace(rrset, values=values))
         if RRsetKey(key.name, "A" if key.rtype == "AAAA" else "AAAA") in rrsets:
             # Also try deleting the RRset, as happens when only one address family fails.
-            yield replace(trial, after=None)
+            yield replace(trial_change, after=None)

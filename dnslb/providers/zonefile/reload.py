@@ -34,8 +34,8 @@ class ReloadCommand:
     def __init__(self, text: str, timeout_s: float | None = None) -> None:
         try:
             self._arguments = tuple(shlex.split(text))
-        except ValueError as e:
-            raise ConfigError(f"cannot parse file-reload-command {text!r}: {e}") from e
+        except ValueError as error:
+            raise ConfigError(f"cannot parse file-reload-command {text!r}: {error}") from error
         if not self._arguments:
             raise ConfigError("file-reload-command is empty; expected a command")
         self.text = text
@@ -61,8 +61,8 @@ class ReloadCommand:
             code, output = await run_command(arguments, self._timeout_s, grace_s=CANCEL_GRACE_S)
         except TimeoutError:
             return f"the reload command {name!r} timed out while starting for {zone}"
-        except (OSError, ValueError) as e:
-            reason = (e.strerror if isinstance(e, OSError) else None) or str(e)
+        except (OSError, ValueError) as error:
+            reason = (error.strerror if isinstance(error, OSError) else None) or str(error)
             return f"cannot run the reload command {name!r} for {zone} ({reason.lower()})"
         if code == 0:
             return None
@@ -84,19 +84,19 @@ FAILURES_MAX = 3
 """After this many failed reloads, the remaining zones wait for the next retry, because a reload
 command that fails for one zone usually fails for all.
 """
-KIND = Kind.RELOAD_FAILED
+ALERT_KIND = Kind.RELOAD_FAILED
 _RETRY_BACKOFF = Backoff(initial_s=1.0, max_s=30.0, jitter=0.2)
 
 
 @dataclass(eq=False, slots=True)
-class _Batch:
+class _ReloadBatch:
     """The zones that share one run of the reload command, and its result."""
 
     command: ReloadCommand
     zones: list[str] = field(default_factory=list)
     has_begun: bool = False
     has_ended: bool = False
-    failure: str | None = None
+    error_text: str | None = None
 
 
 class ReloadQueue:
@@ -106,24 +106,24 @@ class ReloadQueue:
     that are written together share a run. A failure raises an alert and is retried until it
     succeeds.
 
-    ``file_of`` returns a zone's file. ``digest_of`` returns a hash of its current content, or None
-    if that is unknown. ``versions`` records which content has been reloaded.
+    ``get_zone_path`` returns a zone's file. ``get_zone_digest`` returns a hash of its current
+    content, or None if that is unknown. ``versions`` records which content has been reloaded.
     """
 
     def __init__(
         self,
         command: ReloadCommand | None,
-        file_of: Callable[[str], Path],
-        digest_of: Callable[[str], str | None],
+        get_zone_path: Callable[[str], Path],
+        get_zone_digest: Callable[[str], str | None],
         versions: ZoneVersionStore,
     ) -> None:
-        self._file_of = file_of
-        self._digest_of = digest_of
+        self._path_of = get_zone_path
+        self._get_zone_digest = get_zone_digest
         self._versions = versions
-        self._open_batches: dict[str, _Batch] = {}
+        self._open_batches: dict[str, _ReloadBatch] = {}
         # Zones whose latest file may not be loaded yet, each with the batch that should reload it.
-        self._due_batches: dict[str, _Batch] = {}
-        self._failures: dict[str, str] = {}
+        self._due_batches: dict[str, _ReloadBatch] = {}
+        self._errors_by_zone: dict[str, str] = {}
         self._cancelled_zones: dict[str, None] = {}
         self._caught_up_zones: set[str] = set()
         self._wakeup = trio.Event()
@@ -140,7 +140,7 @@ class ReloadQueue:
         self._caught_up_zones.clear()
         if command is None:
             self._due_batches.clear()
-            self._failures.clear()
+            self._errors_by_zone.clear()
             self._wakeup.set()
 
     async def reload(self, zone: str) -> str | None:
@@ -149,10 +149,10 @@ class ReloadQueue:
         If the caller is cancelled, `run` performs the reload later.
         """
         if self.command is None:
-            self._failures.pop(zone, None)
+            self._errors_by_zone.pop(zone, None)
             return None
         key = "" if self.command.reloads_all_zones else zone
-        batch = self._open_batches.setdefault(key, _Batch(self.command))
+        batch = self._open_batches.setdefault(key, _ReloadBatch(self.command))
         batch.zones.append(zone)
         self._due_batches[zone] = batch
         try:
@@ -162,36 +162,36 @@ class ReloadQueue:
                 if not batch.has_ended:
                     if self._open_batches.get(key) is batch:
                         del self._open_batches[key]
-                    await self._run(batch)
+                    await self._run_batch(batch)
         finally:
             if not batch.has_ended:
                 self._cancelled_zones[zone] = None
                 self._wakeup.set()
-        return batch.failure
+        return batch.error_text
 
-    async def _run(self, batch: _Batch) -> None:
+    async def _run_batch(self, batch: _ReloadBatch) -> None:
         batch.has_begun = True
         zones = list(dict.fromkeys(batch.zones))
         reload_digests = {zone: self._reload_digest(batch.command, zone) for zone in zones}
-        batch.failure = await batch.command.run(_summarize_zones(zones), self._file_of(zones[0]))
+        batch.error_text = await batch.command.run(_summarize_zones(zones), self._path_of(zones[0]))
         batch.has_ended = True
         for zone in zones:
-            self._failures.pop(zone, None)
-            if batch.failure is not None:
-                self._failures[zone] = batch.failure
+            self._errors_by_zone.pop(zone, None)
+            if batch.error_text is not None:
+                self._errors_by_zone[zone] = batch.error_text
                 continue
             if self._due_batches.get(zone) is batch:
                 del self._due_batches[zone]
             if reload_digest := reload_digests[zone]:
                 self._versions.record_reload(zone, reload_digest)
-        if batch.failure is not None and self._alerts is not None:
+        if batch.error_text is not None and self._alerts is not None:
             # Raise the alert before the write ends, so that a waiting `dnslbctl sync` sees it.
-            self._raise_alert(self._alerts, self._failures)
+            self._raise_alert(self._alerts, self._errors_by_zone)
         self._wakeup.set()
 
     def _reload_digest(self, command: ReloadCommand, zone: str) -> str | None:
         """Return a hash of the zone's content and the command; None if the content is unknown."""
-        digest = self._digest_of(zone)
+        digest = self._get_zone_digest(zone)
         if digest is None:
             return None
         return hashlib.blake2b(f"{digest} {command.text}".encode(), digest_size=16).hexdigest()
@@ -228,21 +228,21 @@ class ReloadQueue:
         """Finish cancelled reloads, retry failed ones and maintain the alert, until cancelled."""
         self._alerts, attempt = alerts, 0
         while True:
-            await self._finish_cancelled()
-            attempt = attempt + 1 if self._failures else 0
+            await self._finish_cancelled_reloads()
+            attempt = attempt + 1 if self._errors_by_zone else 0
             if failures := await self._reload_failures():
                 self._raise_alert(alerts, failures)
             else:
-                alerts.clear(KIND)
+                alerts.clear(ALERT_KIND)
             wait_s = _RETRY_BACKOFF.delay_s(attempt, random.random()) if attempt else math.inf
             with trio.move_on_after(wait_s) as timeout_scope:
-                while bool(self._failures) == bool(attempt) and not self._cancelled_zones:
+                while bool(self._errors_by_zone) == bool(attempt) and not self._cancelled_zones:
                     self._wakeup = trio.Event()
                     await self._wakeup.wait()
             if timeout_scope.cancelled_caught:
                 await self._retry_failed()
 
-    async def _finish_cancelled(self) -> None:
+    async def _finish_cancelled_reloads(self) -> None:
         cancelled_zones, self._cancelled_zones = self._cancelled_zones, {}
         async with trio.open_nursery() as nursery:
             for zone in cancelled_zones:
@@ -253,28 +253,28 @@ class ReloadQueue:
 
         A zone whose file was deleted cannot be reloaded, but is tried again if the file reappears.
         """
-        errors = dict(self._failures)
+        errors = dict(self._errors_by_zone)
 
-        def find() -> dict[str, str]:
-            return {zone: msg for zone, msg in errors.items() if not _is_gone(self._file_of(zone))}
+        def drop_missing() -> dict[str, str]:
+            return {zone: msg for zone, msg in errors.items() if not _is_gone(self._path_of(zone))}
 
-        return await trio.to_thread.run_sync(find, abandon_on_cancel=True) if errors else {}
+        return await trio.to_thread.run_sync(drop_missing, abandon_on_cancel=True) if errors else {}
 
     async def _retry_failed(self) -> None:
-        failures = 0
+        failure_count = 0
         for zone in await self._reload_failures():
-            if zone in self._failures and failures < FAILURES_MAX:
-                failures += await self.reload(zone) is not None
+            if zone in self._errors_by_zone and failure_count < FAILURES_MAX:
+                failure_count += await self.reload(zone) is not None
 
     def _raise_alert(self, alerts: Alerts, failures: Mapping[str, str]) -> None:
-        zone, sentence = next(iter(failures.items()))
+        zone, message = next(iter(failures.items()))
         if len(failures) > 1:
-            sentence = f"{sentence} (in total, {len(failures)} zones are waiting for a reload)"
-        step = (
+            message = f"{message} (in total, {len(failures)} zones are waiting for a reload)"
+        next_step = (
             f"run the reload command for {zone} manually as the dnslb user, and fix the error "
             "it reports; dnslb keeps retrying"
         )
-        alerts.put("critical", KIND, "file-reload-command", sentence, step)
+        alerts.put("critical", ALERT_KIND, "file-reload-command", message, next_step)
 
     async def aclose(self) -> None:
         """Run any reloads that have not started yet, before the process exits."""

@@ -16,7 +16,7 @@ from dnslb.providers.zonefile.parser import ZoneText
 _LABEL = "_dnslb-reload"
 _PREFIX = "dnslb reload test "
 _NAME_LENGTH_MAX = 253
-_LINE = re.compile(
+_MARKER_REGEX = re.compile(
     rf'^{_LABEL}[^;"\n]*"({_PREFIX}(\d{{4}}-\d\d-\d\dT\d\d:\d\d:\d\dZ))"', re.MULTILINE | re.ASCII
 )
 
@@ -48,8 +48,8 @@ def can_hold_marker(text: ZoneText) -> bool:
 
 def find_marker(text: ZoneText) -> ReloadMarker | None:
     """Return the reload test's TXT record in a zone file, or None if the file has no valid one."""
-    lines = (_LINE.search(entry.text) for entry in text.entries if _PREFIX in entry.text)
-    match = next(filter(None, lines), None)
+    matches = (_MARKER_REGEX.search(entry.text) for entry in text.entries if _PREFIX in entry.text)
+    match = next(filter(None, matches), None)
     try:
         return match and ReloadMarker(match[1], datetime.fromisoformat(match[2]).timestamp())
     except ValueError:
@@ -59,7 +59,7 @@ def find_marker(text: ZoneText) -> ReloadMarker | None:
 def with_marker(text: ZoneText, marker: ReloadMarker, ttl: int) -> str:
     """Return the file with ``marker`` in place of the previous one, or else on a new last line."""
     content = text.text
-    if match := _LINE.search(content):
+    if match := _MARKER_REGEX.search(content):
         return f"{content[: match.start(1)]}{marker.text}{content[match.end(1) :]}"
     if not content.endswith(("\n", "\r")):
         content += text.newline

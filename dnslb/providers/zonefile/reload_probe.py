@@ -67,7 +67,7 @@ class _TestStage(Enum):
 
 @dataclass(slots=True)
 class _Test:
-    began_mono: float
+    start_mono: float
     stage: _TestStage = _TestStage.UNTESTED
     due_mono: float = float("-inf")
     """When the servers are queried next."""
@@ -91,15 +91,15 @@ class ReloadProbe:
     """Tests that name servers reload each managed zone, by writing a TXT record and querying for
     it.
 
-    ``query_text`` queries the servers, and is None if none may be queried. ``file_of`` returns None
-    for a zone that was not read yet or cannot hold the record. In a dry run, no test write is
-    requested.
+    ``query_text`` queries the servers, and is None if none may be queried. ``get_probed_file``
+    returns None for a zone that was not read yet or cannot hold the record. In a dry run, no test
+    write is requested.
     """
 
     def __init__(
         self,
         query_text: QueryText | None,
-        file_of: Callable[[str], ProbedFile | None],
+        get_probed_file: Callable[[str], ProbedFile | None],
         command: ReloadCommand | None,
         clock: Clock,
         *,
@@ -107,7 +107,7 @@ class ReloadProbe:
         dry_run: bool = False,
     ) -> None:
         self._query_servers = query_text
-        self._file_of = file_of
+        self._get_probed_file = get_probed_file
         self._clock = clock
         self._dry_run = dry_run
         self._tests: dict[str, _Test] = {}
@@ -149,12 +149,12 @@ class ReloadProbe:
         Raises `WriteBlocked` if the file has the TXT record of an earlier reload test and the name
         servers do not serve that record.
         """
-        file = self._file_of(zone)
+        file = self._get_probed_file(zone)
         if self._query_servers is not None and file is not None and file.marker is not None:
-            servers = await self._query_servers(zone, marker_owner(zone))
-            if self._is_overdue(file.marker, servers):
+            responses = await self._query_servers(zone, marker_owner(zone))
+            if self._is_overdue(file.marker, responses):
                 raise WriteBlocked(self._not_loaded_blocker(zone, file))
-        return _caveat(self.command, is_tested=self._query_servers is not None)
+        return _reload_caveat(self.command, is_tested=self._query_servers is not None)
 
     def set_listener(self, listener: ZoneChangeListener) -> None:
         """Set the listener that supplies the zones for the reload test, and is notified when a
@@ -169,70 +169,70 @@ class ReloadProbe:
             await trio.sleep(POLL_INTERVAL_S)
             async with trio.open_nursery() as nursery:
                 for zone in self._due_zones():
-                    nursery.start_soon(self._step, zone, self._tests[zone], limiter)
-            self._report(alerts)
+                    nursery.start_soon(self._advance_test, zone, self._tests[zone], limiter)
+            self._update_alert(alerts)
 
     def _due_zones(self) -> list[str]:
         now_mono, previous_tests = self._clock.now().mono, self._tests
         zones = () if self._change_listener is None else self._change_listener.zones()
         self._tests = {zone: previous_tests.get(zone) or _Test(now_mono) for zone in zones}
-        due = [(zone, test) for zone, test in self._tests.items() if test.due_mono <= now_mono]
+        tests = [(zone, test) for zone, test in self._tests.items() if test.due_mono <= now_mono]
         # Put zones that were never tested first, so that retries for zones without a name server
         # cannot starve them.
-        due.sort(key=lambda pair: pair[1].due_mono)
-        untested_zones = [zone for zone, test in due if test.stage is _TestStage.UNTESTED]
-        written_zones = [zone for zone, test in due if test.stage is _TestStage.WRITTEN]
+        tests.sort(key=lambda pair: pair[1].due_mono)
+        untested_zones = [zone for zone, test in tests if test.stage is _TestStage.UNTESTED]
+        written_zones = [zone for zone, test in tests if test.stage is _TestStage.WRITTEN]
         return written_zones + untested_zones[:STARTS_PER_POLL]
 
-    async def _step(self, zone: str, test: _Test, limiter: trio.CapacityLimiter) -> None:
+    async def _advance_test(self, zone: str, test: _Test, limiter: trio.CapacityLimiter) -> None:
         assert self._query_servers is not None
-        if (file := self._file_of(zone)) is None:
+        if (file := self._get_probed_file(zone)) is None:
             test.due_mono = self._clock.now().mono
             return
         async with limiter:
-            servers = await self._query_servers(zone, marker_owner(zone))
+            responses = await self._query_servers(zone, marker_owner(zone))
         previous_state = self.wants_write(zone), test.blocker
         if test.stage is _TestStage.UNTESTED:
-            self._start(zone, test, file, servers)
+            self._start_test(zone, test, file, responses)
         else:
-            self._evaluate_test(zone, test, file, servers)
+            self._evaluate_test(zone, test, file, responses)
         if (self.wants_write(zone), test.blocker) != previous_state:
             self._request_reread(zone)
 
-    def _start(
-        self, zone: str, test: _Test, file: ProbedFile, servers: Collection[ServedText]
+    def _start_test(
+        self, zone: str, test: _Test, file: ProbedFile, responses: Collection[ServedText]
     ) -> None:
         now_mono = self._clock.now().mono
-        test.lacks_server = not any(_serves_file(server, file) for server in servers)
+        test.lacks_server = not any(_serves_file(server, file) for server in responses)
         if test.lacks_server:
             test.due_mono = now_mono + RETRY_DELAY_S
-        elif file.marker is not None and self._is_overdue(file.marker, servers):
+        elif file.marker is not None and self._is_overdue(file.marker, responses):
             # An earlier dnslb process wrote a test record that the name servers never loaded.
             # Resume that reload test, so that a restart does not hide its failure.
             test.stage, test.marker, test.deadline_mono = _TestStage.WRITTEN, file.marker, now_mono
-            self._evaluate_test(zone, test, file, servers)
+            self._evaluate_test(zone, test, file, responses)
         else:
-            test.stage, test.began_mono = _TestStage.WANTED, now_mono
+            test.stage, test.start_mono = _TestStage.WANTED, now_mono
 
     def _evaluate_test(
-        self, zone: str, test: _Test, file: ProbedFile, servers: Collection[ServedText]
+        self, zone: str, test: _Test, file: ProbedFile, responses: Collection[ServedText]
     ) -> None:
         assert test.marker is not None
         now_mono = self._clock.now().mono
-        if _is_served(test.marker, servers) and test.is_late:
+        if _is_served(test.marker, responses) and test.is_late:
             test.stage = _TestStage.WANTED
-        elif _is_served(test.marker, servers):
+        elif _is_served(test.marker, responses):
             test.stage, test.blocker = _TestStage.PASSED, None
         elif file.marker != test.marker:
             test.stage, test.due_mono = _TestStage.UNTESTED, now_mono + RETRY_DELAY_S
         elif now_mono >= test.deadline_mono:
             test.is_late, test.due_mono = True, now_mono + FAILED_RECHECK_S
-            if servers:
+            if responses:
                 test.blocker = self._not_loaded_blocker(zone, file)
 
-    def _is_overdue(self, marker: ReloadMarker, servers: Collection[ServedText]) -> bool:
+    def _is_overdue(self, marker: ReloadMarker, responses: Collection[ServedText]) -> bool:
         is_old = self._clock.now().wall >= marker.written_wall + self.load_s_max
-        return is_old and bool(servers) and not _is_served(marker, servers)
+        return is_old and bool(responses) and not _is_served(marker, responses)
 
     def _request_reread(self, *zones: str) -> None:
         if self._change_listener is not None:
@@ -256,38 +256,38 @@ class ReloadProbe:
             "(see its log), and that verify-servers names that server; then reload the zone",
         )
 
-    def _report(self, alerts: Alerts) -> None:
+    def _update_alert(self, alerts: Alerts) -> None:
         """Raise an ``info`` alert for zones whose reload has not been verified yet."""
         cutoff_mono = self._clock.now().mono - ALERT_AFTER_S
-        unknown = {
+        tests = {
             zone: test
             for zone, test in self._tests.items()
-            if test.began_mono <= cutoff_mono and test.blocker is None
+            if test.start_mono <= cutoff_mono and test.blocker is None
             if test.is_pending or (test.lacks_server and self.command is None)
         }
-        if not unknown:
+        if not tests:
             alerts.clear(RELOAD_UNTESTED)
             return
-        zone = min(unknown)
-        zones = " and ".join(sorted(unknown))
-        if len(unknown) > 2:
-            zones = f"{zone} and {len(unknown) - 1} other zones"
-        alerts.put("info", RELOAD_UNTESTED, "zone files", *self._alert_texts(zones, unknown[zone]))
+        zone = min(tests)
+        zones = " and ".join(sorted(tests))
+        if len(tests) > 2:
+            zones = f"{zone} and {len(tests) - 1} other zones"
+        alerts.put("info", RELOAD_UNTESTED, "zone files", *self._alert_texts(zones, tests[zone]))
 
-    def _alert_texts(self, zones: str, test: _Test) -> tuple[str, str]:
-        """Return the alert's sentence and next step for ``zones``; ``test`` is that of one."""
+    def _alert_texts(self, zone_text: str, test: _Test) -> tuple[str, str]:
+        """Return the alert's sentence and next step for ``zone_text``; ``test`` is that of one."""
         if test.lacks_server:
-            sentence = (
-                f"cannot confirm that name servers reload {zones} after a change: no "
+            message = (
+                f"cannot confirm that name servers reload {zone_text} after a change: no "
                 "file-reload-command is set, and no server was found that serves the file"
             )
-            return sentence, "set verify-servers to the name server that reads the file"
+            return message, "set verify-servers to the name server that reads the file"
         if test.stage is _TestStage.WRITTEN:
             return (
-                f"testing whether the name servers reload {zones}; waiting for the test record",
+                f"testing whether the name servers reload {zone_text}; waiting for the test record",
                 f"wait; the test takes up to {self.load_s_max:g} s",
             )
-        subject = f"the reload test for {zones}"
+        subject = f"the reload test for {zone_text}"
         if self._dry_run:
             return (
                 f"{subject} is skipped in a dry run, because it writes a test record",
@@ -301,12 +301,12 @@ class ReloadProbe:
         )
 
 
-def _is_served(marker: ReloadMarker, servers: Collection[ServedText]) -> bool:
+def _is_served(marker: ReloadMarker, responses: Collection[ServedText]) -> bool:
     """Return whether at least one name server serves the reload test's TXT record.
 
     One is enough to show that the reload works; servers that lag behind are reported elsewhere.
     """
-    return any(marker.text in server.texts for server in servers)
+    return any(marker.text in server.texts for server in responses)
 
 
 def _serves_file(server: ServedText, file: ProbedFile) -> bool:
@@ -319,7 +319,7 @@ def _serves_file(server: ServedText, file: ProbedFile) -> bool:
     return not (is_newer_serial(first, server.serial) or is_newer_serial(server.serial, max_serial))
 
 
-def _caveat(command: ReloadCommand | None, *, is_tested: bool) -> Caveat:
+def _reload_caveat(command: ReloadCommand | None, *, is_tested: bool) -> Caveat:
     test = "'dnslb run' tests it at startup"
     if not is_tested:
         test = "with verify-servers off, 'dnslb run' does not test it either"

@@ -21,7 +21,7 @@ from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock
 from dnslb.net.local_address import is_local_address
 from dnslb.ports import Alerts
-from dnslb.providers.zonefile.serial_store import Zones
+from dnslb.providers.zonefile.serial_store import ZonesGetter
 
 LOAD_S_MAX = 10.0
 LOAD_BYTES_PER_S = 1 << 20
@@ -29,7 +29,7 @@ LOAD_BYTES_PER_S = 1 << 20
 
 A server is allowed `LOAD_S_MAX` plus the time that the file takes at this speed.
 """
-KIND = Kind.NOT_LOADED
+ROLLBACK_ALERT_KIND = Kind.NOT_LOADED
 ALERT_S_MAX = 600.0
 _RETRY_BACKOFF = Backoff(initial_s=0.02, max_s=1.0, jitter=0.2)
 
@@ -68,9 +68,9 @@ class ZoneLoadCheck:
         }
 
     async def wait_until_loaded(
-        self, zone: str, serial: int, size: int, serials_before: SerialsByServer
+        self, zone: str, serial: int, size_bytes: int, serials_before: SerialsByServer
     ) -> str | None:
-        """Wait until a server has loaded the new file, which has ``serial`` and ``size`` bytes.
+        """Wait until a server has loaded the new file, which has ``serial`` and ``size_bytes`` bytes.
 
         Returns an error message if the servers in ``serials_before`` do not load it in time.
         Returns None on success, and also if they stop responding, which says nothing about the
@@ -78,13 +78,13 @@ class ZoneLoadCheck:
         """
         if not serials_before:
             return None
-        end_mono = self._clock.now().mono + LOAD_S_MAX + size / LOAD_BYTES_PER_S
+        deadline_mono = self._clock.now().mono + LOAD_S_MAX + size_bytes / LOAD_BYTES_PER_S
         attempt = 0
         while True:
             responses = await self._query_servers(zone)
             if any(_has_loaded(response, serial, serials_before) for response in responses):
                 return None
-            if self._clock.now().mono >= end_mono:
+            if self._clock.now().mono >= deadline_mono:
                 break
             attempt += 1
             await trio.sleep(_RETRY_BACKOFF.delay_s(attempt, random.random()))
@@ -107,8 +107,8 @@ class RollbackAlerts:
     def put(self, zone: str, risky: frozenset[RiskyChange], sentence: str) -> None:
         if self._alerts is not None:
             self._refusals[zone] = risky, self._clock.now().mono + ALERT_S_MAX
-            step = "search that server's log for the zone to see which record it rejects"
-            self._alerts.put("critical", KIND, zone, sentence, step)
+            next_step = "search that server's log for the zone to see which record it rejects"
+            self._alerts.put("critical", ROLLBACK_ALERT_KIND, zone, sentence, next_step)
 
     def clear(self, zone: str, risky: frozenset[RiskyChange]) -> None:
         """Clear the zone's rollback alert if a name server has now loaded a change (in ``risky``)
@@ -121,7 +121,7 @@ class RollbackAlerts:
     def _resolve_alert(self, zone: str) -> None:
         assert self._alerts is not None
         del self._refusals[zone]
-        self._alerts.clear(KIND, zone)
+        self._alerts.clear(ROLLBACK_ALERT_KIND, zone)
 
     async def run(self, alerts: Alerts) -> None:
         self._alerts = alerts
@@ -156,7 +156,7 @@ def _may_be_refused(change: Change) -> bool:
     return old_rrset is None or new_rrset is None or old_rrset.ttl != new_rrset.ttl
 
 
-def rollback_plan(plan: Plan, why: str) -> Rollback:
+def rollback_plan(plan: Plan, msg: str) -> Rollback:
     """Build a plan that undoes those changes in ``plan`` that a name server may have rejected.
 
     Changes that only replace addresses are not undone.
@@ -166,8 +166,8 @@ def rollback_plan(plan: Plan, why: str) -> Rollback:
         before, after = change.before, change.after
         if before is not None and after is not None:
             before = replace(after, ttl=before.ttl)
-        reverts.append(replace(change, before=after, after=before, reason=why, empties_because=why))
-    return Rollback(replace(plan, changes=tuple(reverts), basis=None), why)
+        reverts.append(replace(change, before=after, after=before, reason=msg, empties_because=msg))
+    return Rollback(replace(plan, changes=tuple(reverts), basis=None), msg)
 
 
 OWN_WRITE_LOAD_S = 15.0
@@ -193,21 +193,21 @@ class LoadedSerialMonitor:
 
     One server with the current version is enough; lagging servers are reported elsewhere.
 
-    ``file_of`` returns a zone's file, for messages. ``has_other_alert`` returns whether the zone
-    has a pending reload or an unreadable file, both of which have their own alerts.
+    ``get_zone_path`` returns a zone's file, for messages. ``has_other_alert`` returns whether the
+    zone has a pending reload or an unreadable file, both of which have their own alerts.
     """
 
     def __init__(
         self,
-        zones: Zones,
+        get_zones: ZonesGetter,
         query_serials: QuerySerials,
-        file_of: Callable[[str], object],
+        get_zone_path: Callable[[str], object],
         has_other_alert: Callable[[str], bool],
         clock: Clock,
     ) -> None:
-        self._zones = zones
+        self._get_zones = get_zones
         self._query_servers = query_serials
-        self._file_of = file_of
+        self._get_zone_path = get_zone_path
         self._has_other_alert = has_other_alert
         self._clock = clock
         self._pending_checks: dict[str, _PendingCheck] = {}
@@ -217,11 +217,11 @@ class LoadedSerialMonitor:
         # times, because trio's clock cannot be read from another thread.
         self._queued_serials: dict[str, tuple[int, float]] = {}
 
-    def expect_serial(self, zone: str, serial: int, within_s: float) -> None:
-        """Expect servers to load ``serial`` within ``within_s`` seconds. Thread-safe."""
+    def expect_serial(self, zone: str, serial: int, timeout_s: float) -> None:
+        """Expect servers to load ``serial`` within ``timeout_s`` seconds. Thread-safe."""
         if self._expected_serials.get(zone) != serial:
             self._expected_serials[zone] = serial
-            self._queued_serials[zone] = serial, within_s
+            self._queued_serials[zone] = serial, timeout_s
 
     async def run(self, alerts: Alerts) -> None:
         """Check the expected serials until cancelled, rechecking zones that are not loaded."""
@@ -230,13 +230,13 @@ class LoadedSerialMonitor:
             await trio.sleep(POLL_INTERVAL_S)
             now_mono = self._clock.now().mono
             while self._queued_serials:
-                zone, (serial, within_s) = self._queued_serials.popitem()
+                zone, (serial, timeout_s) = self._queued_serials.popitem()
                 # If the zone has an alert, check immediately so that it clears without delay.
-                wait_s = 0.0 if zone in self._alerted_zones else within_s
+                wait_s = 0.0 if zone in self._alerted_zones else timeout_s
                 self._pending_checks[zone] = _PendingCheck(serial, now_mono + wait_s)
-            managed_zones = self._zones()
+            managed_zones = self._get_zones()
             for zone in [zone for zone in self._alerted_zones if zone not in managed_zones]:
-                self._clear(zone, alerts)
+                self._clear_alert(zone, alerts)
             async with trio.open_nursery() as nursery:
                 for zone, check in list(self._pending_checks.items()):
                     if check.due_mono <= now_mono and zone in managed_zones:
@@ -249,33 +249,33 @@ class LoadedSerialMonitor:
             replies = await self._query_servers(zone)
         if self._pending_checks.get(zone) != check:
             return  # The file changed during the query, so the result is outdated.
-        late = next((r for r in replies if r.has_responded and is_local_address(r.address)), None)
+        resp = next((r for r in replies if r.has_responded and is_local_address(r.address)), None)
         if any(
             reply.serial is not None and not is_newer_serial(check.serial, reply.serial)
             for reply in replies
         ):
-            late = None
-        if late is None:
+            resp = None
+        if resp is None:
             del self._pending_checks[zone]
-            self._clear(zone, alerts)
+            self._clear_alert(zone, alerts)
             return
         self._pending_checks[zone] = _PendingCheck(check.serial, self._clock.now().mono + RECHECK_S)
         if self._has_other_alert(zone):
-            self._clear(zone, alerts)
+            self._clear_alert(zone, alerts)
         else:
             self._alerted_zones.add(zone)
-            file = self._file_of(zone)
+            file = self._get_zone_path(zone)
             alerts.put(
                 "critical",
                 NOT_LOADED_KIND,
                 zone,
-                f"{late.server} {late.sentence}, but {file} has serial {check.serial}: the "
+                f"{resp.server} {resp.sentence}, but {file} has serial {check.serial}: the "
                 "server has not loaded the file, so it serves outdated records",
                 f"reload the zone. If that fails, run named-checkzone {zone} {file} or check "
                 "the server's log. If the file is invalid, fix it first: a restart of the "
                 "server would take the whole zone offline",
             )
 
-    def _clear(self, zone: str, alerts: Alerts) -> None:
+    def _clear_alert(self, zone: str, alerts: Alerts) -> None:
         self._alerted_zones.discard(zone)
         alerts.clear(NOT_LOADED_KIND, zone)

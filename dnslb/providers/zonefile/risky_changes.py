@@ -26,14 +26,14 @@ class RiskyChangeReview:
 
     def __init__(
         self,
-        files: disk.ZoneFileLocator,
-        versions: ZoneVersionStore,
+        locator: disk.ZoneFileLocator,
+        version_store: ZoneVersionStore,
         query_serials: QuerySerials | None,
         clock: Clock,
     ) -> None:
-        self._files = files
-        self._versions = versions
-        self._check = NewZoneFileCheck()
+        self._files = locator
+        self._version_store = version_store
+        self._syntax_check = NewZoneFileCheck()
         self._load_check = None if query_serials is None else ZoneLoadCheck(query_serials, clock)
         self.alerts = RollbackAlerts(clock)
         # For each zone, the risky changes (new or deleted RRsets, new TTLs) that a name server has
@@ -52,14 +52,14 @@ class RiskyChangeReview:
         that. ``old_text`` is the current text; ``reloads`` is whether a reload command will run.
         """
         zone = write.plan.zone
-        write.risky = risky_changes(write.plan) - self._proven_changes.get(zone, frozenset())
-        if not write.risky:
+        write.risks = risky_changes(write.plan) - self._proven_changes.get(zone, frozenset())
+        if not write.risks:
             return
         assert write.temp_file is not None
-        old_file, directory = write.cached_file.snapshot.target, write.cached_file.directory
+        old_file, directory = write.cached_file.snapshot.realpath, write.cached_file.directory
         disabled_limits = unenforced_bind_limits(old_text.text, write.plan.changes)
-        disabled_limits |= self._versions.disabled_limits(zone)
-        error_text = await self._check.find_new_error(
+        disabled_limits |= self._version_store.disabled_limits(zone)
+        error_text = await self._syntax_check.find_new_error(
             zone, write.temp_file, old_file, directory, any_name=CHECK_NAMES in disabled_limits
         )
         if error_text is not None:
@@ -74,22 +74,22 @@ class RiskyChangeReview:
     async def review(self, plan: Plan) -> Rollback | None:
         """Verify that a name server loaded ``plan`` after its write; if not, return a rollback."""
         zone = plan.zone
-        write = self.pending_writes.pop(zone, None)
-        if write is None:
+        new_file = self.pending_writes.pop(zone, None)
+        if new_file is None:
             return None
-        serial = serial_of(write.cached_file.text)
-        if write.serials_before and self._load_check is not None and serial is not None:
+        serial = serial_of(new_file.cached_file.text)
+        if new_file.serials_before and self._load_check is not None and serial is not None:
             reason = await self._load_check.wait_until_loaded(
-                zone, serial, len(write.data), write.serials_before
+                zone, serial, len(new_file.data), new_file.serials_before
             )
             if reason is not None:
-                names = ", ".join(sorted({key.name for key, _ in write.risky})[:3])
-                sentence = (
+                names = ", ".join(sorted({key.name for key, _ in new_file.risks})[:3])
+                message = (
                     f"the name server did not load {self._files.path(zone)} after the change to "
                     f"{names}, so dnslb is rolling back that change: {reason}"
                 )
-                self.alerts.put(zone, write.risky, sentence)
-                return rollback_plan(plan, sentence)
-            self.alerts.clear(zone, write.risky)
-        self._proven_changes[zone] = self._proven_changes.get(zone, frozenset()) | write.risky
+                self.alerts.put(zone, new_file.risks, message)
+                return rollback_plan(plan, message)
+            self.alerts.clear(zone, new_file.risks)
+        self._proven_changes[zone] = self._proven_changes.get(zone, frozenset()) | new_file.risks
         return None

@@ -22,7 +22,7 @@ from dnslb.net.clock import Clock
 from dnslb.net.system.file_io_timeouts import read_file
 from dnslb.ports import Alerts
 
-Zones = Callable[[], Collection[str]]
+ZonesGetter = Callable[[], Collection[str]]
 """Returns the zones that this instance currently manages."""
 BYTES_MAX = 64 * 1024 * 1024
 SAVE_INTERVAL_S = 2.0
@@ -30,7 +30,7 @@ SAVE_INTERVAL_S = 2.0
 log = logging.getLogger("dnslb.providers.zonefile.versions")  # JSON logs show this name
 
 
-class _Version(NamedTuple):
+class _ZoneVersion(NamedTuple):
     """The serials and content hashes that dnslb remembers about one zone file across restarts."""
 
     serial: int
@@ -41,7 +41,7 @@ class _Version(NamedTuple):
     """Identifies the last successful reload; see `ZoneVersionStore.record_reload`."""
     first: int | None = None
     """The serial that the file had when dnslb first read it."""
-    lifted: Sequence[str] = ()
+    disabled_limits: Sequence[str] = ()
     """The default limits of `named` that the file has exceeded in the past, and that its name
     server therefore evidently does not enforce.
     """
@@ -56,7 +56,7 @@ class ZoneVersionStore:
 
     def __init__(self, path: Path | None = None) -> None:
         self._path = path
-        self._by_zone: dict[str, _Version] = {}
+        self._by_zone: dict[str, _ZoneVersion] = {}
         self._lock = threading.Lock()
         self._is_loaded = path is None
         self._is_saved = True
@@ -68,11 +68,11 @@ class ZoneVersionStore:
                 return
             try:
                 document = json.loads(read_file(self._path, BYTES_MAX))
-                self._by_zone = {zone: _Version(*fields) for zone, fields in document.items()}
+                self._by_zone = {zone: _ZoneVersion(*fields) for zone, fields in document.items()}
             except FileNotFoundError:
                 pass
-            except (OSError, ValueError, TypeError, AttributeError) as e:
-                log.warning("cannot read %s; recreating it: %s", self._path, e)
+            except (OSError, ValueError, TypeError, AttributeError) as error:
+                log.warning("cannot read %s; recreating it: %s", self._path, error)
             self._is_loaded = True
 
     def newest_serial(self, zone: str) -> int | None:
@@ -102,9 +102,9 @@ class ZoneVersionStore:
         """Record the file's current version, if its serial is the newest seen so far."""
         version = self._by_zone.get(zone)
         if version is None:
-            self._put(zone, _Version(serial, digest, first=serial))
+            self._set_version(zone, _ZoneVersion(serial, digest, first=serial))
         elif is_newer_serial(serial, version.serial):
-            self._put(zone, version._replace(serial=serial, digest=digest))
+            self._set_version(zone, version._replace(serial=serial, digest=digest))
 
     def is_ignored_by_secondaries(self, zone: str, serial: int, digest: str) -> bool:
         """Return whether secondaries would ignore this version because its serial is not newer."""
@@ -117,7 +117,7 @@ class ZoneVersionStore:
         """Record a successful reload; ``reload_digest`` hashes the content and the command."""
         version = self._by_zone.get(zone)
         if version is not None and version.reload_digest != reload_digest:
-            self._put(zone, version._replace(reload_digest=reload_digest))
+            self._set_version(zone, version._replace(reload_digest=reload_digest))
 
     def is_loaded(self, zone: str, reload_digest: str) -> bool:
         version = self._by_zone.get(zone)
@@ -131,14 +131,16 @@ class ZoneVersionStore:
         question.
         """
         version = self._by_zone.get(zone)
-        if version is not None and not set(limits) <= set(version.lifted):
-            self._put(zone, version._replace(lifted=sorted({*version.lifted, *limits})))
+        if version is not None and not set(limits) <= set(version.disabled_limits):
+            self._set_version(
+                zone, version._replace(disabled_limits=sorted({*version.disabled_limits, *limits}))
+            )
 
     def disabled_limits(self, zone: str) -> frozenset[str]:
         version = self._by_zone.get(zone)
-        return frozenset() if version is None else frozenset(version.lifted)
+        return frozenset() if version is None else frozenset(version.disabled_limits)
 
-    def _put(self, zone: str, version: _Version) -> None:
+    def _set_version(self, zone: str, version: _ZoneVersion) -> None:
         self._by_zone[zone] = version
         self._is_saved = False
 
@@ -154,11 +156,11 @@ class ZoneVersionStore:
         self._is_saved = True
         try:
             await trio.to_thread.run_sync(_replace_file, self._path, dict(self._by_zone))
-        except OSError as e:
-            log.warning("cannot write %s: %s", self._path, e.strerror)
+        except OSError as error:
+            log.warning("cannot write %s: %s", self._path, error.strerror)
 
 
-KIND = Kind.SERIAL_NOT_RAISED
+ALERT_KIND = Kind.SERIAL_NOT_RAISED
 POLL_INTERVAL_S = 5.0
 ALERT_DELAY_S = 12.0
 """How long to wait before alerting that a zone file changed without a higher serial. dnslb's next
@@ -172,38 +174,38 @@ class StaleSerialMonitor:
     dnslb normally raises the serial itself. The alert is for when it cannot: because of the `drift`
     setting or a pause, or because it manages no record in the zone.
 
-    ``blocking_serial`` returns the serial that secondaries may have if they would ignore a zone's
-    current file, and otherwise None. ``file_of`` returns a zone's file.
+    ``get_blocking_serial`` returns the serial that secondaries may have if they would ignore a
+    zone's current file, and otherwise None. ``get_zone_path`` returns a zone's file.
     """
 
     def __init__(
         self,
-        zones: Zones,
-        blocking_serial: Callable[[str], int | None],
-        file_of: Callable[[str], Path],
+        get_zones: ZonesGetter,
+        get_blocking_serial: Callable[[str], int | None],
+        get_zone_path: Callable[[str], Path],
         clock: Clock,
     ) -> None:
-        self._zones = zones
-        self._blocking_serial = blocking_serial
-        self._file_of = file_of
+        self._get_zones = get_zones
+        self._get_blocking_serial = get_blocking_serial
+        self._get_zone_path = get_zone_path
         self._clock = clock
-        self._since_mono: dict[str, float] = {}
+        self._stale_since_mono: dict[str, float] = {}
 
     async def run(self, alerts: Alerts) -> None:
         while True:
             await trio.sleep(POLL_INTERVAL_S)
             now_mono = self._clock.now().mono
-            serials = {zone: self._blocking_serial(zone) for zone in self._zones()}
-            blockers = {zone: serial for zone, serial in serials.items() if serial is not None}
-            for zone in self._since_mono.keys() - blockers.keys():
-                del self._since_mono[zone]
-                alerts.clear(KIND, zone)
-            for zone, serial in blockers.items():
-                if now_mono - self._since_mono.setdefault(zone, now_mono) >= ALERT_DELAY_S:
-                    file = self._file_of(zone)
+            serials = {zone: self._get_blocking_serial(zone) for zone in self._get_zones()}
+            stale_serials = {zone: serial for zone, serial in serials.items() if serial is not None}
+            for zone in self._stale_since_mono.keys() - stale_serials.keys():
+                del self._stale_since_mono[zone]
+                alerts.clear(ALERT_KIND, zone)
+            for zone, serial in stale_serials.items():
+                if now_mono - self._stale_since_mono.setdefault(zone, now_mono) >= ALERT_DELAY_S:
+                    file = self._get_zone_path(zone)
                     alerts.put(
                         "warning",
-                        KIND,
+                        ALERT_KIND,
                         zone,
                         f"{file} has changed, but its SOA serial was not increased above "
                         f"{serial}, so secondary servers keep serving the old zone",
@@ -211,7 +213,7 @@ class StaleSerialMonitor:
                     )
 
 
-def _replace_file(path: Path, by_zone: dict[str, _Version]) -> None:
+def _replace_file(path: Path, by_zone: dict[str, _ZoneVersion]) -> None:
     temp_file = path.with_name(f"{path.name}.new")
     temp_file.write_text(json.dumps(by_zone))
     os.replace(temp_file, path)

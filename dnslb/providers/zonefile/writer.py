@@ -55,7 +55,7 @@ class PreparedZoneFile:
     temp_file: Path | None
     """The temporary file; None once it has been renamed."""
     marker: ReloadMarker | None
-    risky: frozenset[RiskyChange] = frozenset()
+    risks: frozenset[RiskyChange] = frozenset()
     serials_before: SerialsByServer = field(default_factory=dict)
     """The local name servers that had loaded the file before this write, with their serials."""
 
@@ -76,15 +76,15 @@ class ZoneFileWriter:
 
     def __init__(
         self,
-        files: disk.ZoneFileLocator,
+        locator: disk.ZoneFileLocator,
         cache: ZoneFileCache,
-        versions: ZoneVersionStore,
+        version_store: ZoneVersionStore,
         probe: ReloadProbe,
         install: InstallFile,
     ) -> None:
-        self._files = files
+        self._locator = locator
         self._cache = cache
-        self._versions = versions
+        self._version_store = version_store
         self._probe = probe
         self._install = install
         self._cleaned_directories: set[Path] = set()
@@ -119,16 +119,16 @@ class ZoneFileWriter:
         Only the test's TXT record and the serial change.
         """
         zone, names = plan.zone, frozenset(change.key.name for change in plan.changes)
-        old_file, path = self._cache.load(zone, names, now_wall), str(self._files.path(zone))
+        old_file, path = self._cache.load(zone, names, now_wall), str(self._locator.path(zone))
         rrsets = rrsets_of(old_file.text, locate_entries(old_file.text, names))
         if any(rrsets.get(change.key) != change.before for change in plan.changes):
             raise ProviderConflict(f"{path} has changed since it was read; reading it again")
-        newest_serial = self._versions.newest_serial(zone)
-        raised = apply_plan(old_file.text, replace(plan, changes=()), path, newest_serial)
+        newest_serial = self._version_store.newest_serial(zone)
+        draft = apply_plan(old_file.text, replace(plan, changes=()), path, newest_serial)
         # Give the reload test's marker a TTL that the file already uses, because the name servers
         # are known to accept that TTL.
         ttl = min(rrset.ttl for rrset in rrsets.values())
-        return parse_file(old_file.snapshot, with_marker(raised, marker, ttl), zone, raised.names)
+        return parse_file(old_file.snapshot, with_marker(draft, marker, ttl), zone, draft.names)
 
     def _apply_plan(self, plan: Plan, now_wall: float) -> CachedFile:
         """Apply ``plan`` to the zone's text in memory.
@@ -136,29 +136,29 @@ class ZoneFileWriter:
         The result has the new text, but the snapshot of the old file on disk, which it is to
         replace.
         """
-        path = str(self._files.path(plan.zone))
-        cached = self._cache.load(plan.zone, frozenset(c.key.name for c in plan.changes), now_wall)
-        new_zone = apply_plan(cached.text, plan, path, self._versions.newest_serial(plan.zone))
+        path = str(self._locator.path(plan.zone))
+        entry = self._cache.load(plan.zone, frozenset(c.key.name for c in plan.changes), now_wall)
+        new_zone = apply_plan(entry.text, plan, path, self._version_store.newest_serial(plan.zone))
         new_zone = with_limit_comments(new_zone, plan)
-        self._versions.record_disabled_limits(plan.zone, limits_no_longer_exceeded(plan))
-        disabled_limits = self._versions.disabled_limits(plan.zone)
-        text, old_text = new_zone.text, cached.text.text
+        self._version_store.record_disabled_limits(plan.zone, limits_no_longer_exceeded(plan))
+        disabled_limits = self._version_store.disabled_limits(plan.zone)
+        text, old_text = new_zone.text, entry.text.text
         for change in plan.changes:
             if change.after is not None:
                 reject_unloadable_rrset(
                     change.after, change.before, old_text, path, plan.changes, disabled_limits
                 )
-        reject_too_many_types(cached.text, new_zone, {c.key.name for c in plan.changes}, path)
-        new_file = replace(cached, text=new_zone, is_derived=True)
+        reject_too_many_types(entry.text, new_zone, {c.key.name for c in plan.changes}, path)
+        new_file = replace(entry, text=new_zone, is_derived=True)
         if len(text) <= FULL_CHECK_BYTES_MAX:
-            new_file = parse_file(cached.snapshot, text, plan.zone, new_zone.names)
+            new_file = parse_file(entry.snapshot, text, plan.zone, new_zone.names)
             if new_file.text.records != new_zone.records:
                 raise ProviderRefusal(
                     f"dnslb cannot safely edit {path}: the result would not parse as intended, "
                     "so the file was left unchanged; put each record of the load "
                     "balancer on its own line, with an explicit name and TTL"
                 )
-        if (directory := cached.snapshot.target.parent) not in self._cleaned_directories:
+        if (directory := entry.snapshot.realpath.parent) not in self._cleaned_directories:
             self._cleaned_directories.add(directory)
             disk.remove_stale_temp_files(directory)
         return new_file
@@ -189,9 +189,9 @@ class ZoneFileWriter:
     async def _make_durable(self, snapshot: disk.FileSnapshot) -> None:
         """Sync the directory of a replaced zone file; raise `OutcomeUnknown` if that fails."""
         try:
-            await self._directory_sync.sync(snapshot.target.parent)
-        except OSError as e:
+            await self._directory_sync.sync(snapshot.realpath.parent)
+        except OSError as error:
             raise OutcomeUnknown(
                 f"the zone file {snapshot.path} was replaced, but the change may not survive a "
-                f"power failure, because its directory could not be synced: {e.strerror}"
-            ) from e
+                f"power failure, because its directory could not be synced: {error.strerror}"
+            ) from error

@@ -21,19 +21,19 @@ class _LookupBatch:
 
 
 class BatchedZoneLookup:
-    """Batches concurrent name-to-zone lookups. ``in_thread`` runs a function in a worker thread."""
+    """Batches concurrent name-to-zone lookups. ``run_in_thread`` runs a function in a worker thread."""
 
     def __init__(
         self,
-        in_thread: Callable[
+        run_in_thread: Callable[
             [Callable[[], dict[str, LookupResult]]], Awaitable[dict[str, LookupResult]]
         ],
     ) -> None:
-        self._in_thread = in_thread
+        self._in_thread = run_in_thread
         self._next_batch: _LookupBatch | None = None
 
-    async def find(self, name: str, find: FindZone) -> str | None:
-        """Return ``find(name)``, batched with other lookups from the same event loop iteration."""
+    async def find(self, name: str, find_zone: FindZone) -> str | None:
+        """Return ``find_zone(name)``, batched with other lookups from the same event loop iteration."""
         batch = self._next_batch
         if batch is not None:
             batch.names[name] = None
@@ -43,23 +43,23 @@ class BatchedZoneLookup:
             try:
                 await trio.lowlevel.checkpoint()
                 self._next_batch = None
-                batch.results = await self._in_thread(lambda: _find_all(batch.names, find))
+                batch.results = await self._in_thread(lambda: _find_zones(batch.names, find_zone))
             finally:
                 if self._next_batch is batch:
                     self._next_batch = None
                 batch.done_event.set()
         if name not in batch.results:  # The task that ran the batch was cancelled, so retry.
-            return await self.find(name, find)
+            return await self.find(name, find_zone)
         if isinstance(result := batch.results[name], ProviderError):
             raise result
         return result
 
 
-def _find_all(names: Iterable[str], find: FindZone) -> dict[str, LookupResult]:
+def _find_zones(names: Iterable[str], find_zone: FindZone) -> dict[str, LookupResult]:
     results: dict[str, LookupResult] = {}
     for name in names:
         try:
-            results[name] = find(name)
+            results[name] = find_zone(name)
         except ProviderError as error:
             results[name] = error
     return results

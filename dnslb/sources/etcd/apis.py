@@ -17,25 +17,25 @@ import trio
 from dnslb.errors import SourceError
 from dnslb.net.http.client import ClientResponse
 from dnslb.net.watchable import Watchable
-from dnslb.sources.etcd.client import EtcdHttp, EtcdResponseTooLarge, Login
+from dnslb.sources.etcd.client import Credentials, EtcdHttp, EtcdResponseTooLarge
 from dnslb.sources.etcd.codec import (
     EtcdRefused,
     KeyReading,
     KeyVersion,
     WatchMessage,
-    v2_index,
+    parse_v2_index,
+    parse_v2_reading,
+    parse_v3_reading,
+    parse_v3_token,
+    parse_v3_watch_message,
     v2_is_supported,
-    v2_reading,
-    v3_compare_and_put,
     v3_login_body,
     v3_needs_login,
     v3_range_body,
-    v3_reading,
     v3_refusal,
     v3_revision,
-    v3_token,
+    v3_txn_body,
     v3_watch_body,
-    v3_watch_message,
 )
 
 
@@ -75,7 +75,7 @@ class EtcdV2:
 
     name = "v2"
 
-    def __init__(self, http: EtcdHttp, login: Login) -> None:
+    def __init__(self, http: EtcdHttp, login: Credentials) -> None:
         self._http = http
         self._login = login
 
@@ -85,19 +85,19 @@ class EtcdV2:
 
     async def read(self, url: str, key: str) -> KeyReading:
         try:
-            return v2_reading(await self._get(url, key), key)
+            return parse_v2_reading(await self._get(url, key), key)
         except EtcdResponseTooLarge as error:
-            index = v2_index(error.headers)
+            index = parse_v2_index(error.headers)
             return KeyReading(
                 KeyVersion(key, b"", index), index, error.headers.get("x-etcd-cluster-id", "")
             )
 
     async def write(self, url: str, current: KeyVersion, value: bytes) -> int:
         query = "prevExist=false" if current.value is None else f"prevIndex={current.index}"
-        headers = {"Content-Type": "application/x-www-form-urlencoded", **self._headers()}
+        headers = {"Content-Type": "application/x-www-form-urlencoded", **self._auth_headers()}
         content, path = urlencode({"value": value}).encode(), f"{_path(current.key)}?{query}"
         response = await self._http.call(url, "PUT", path, content=content, headers=headers)
-        return v2_reading(response, current.key).version.index
+        return parse_v2_reading(response, current.key).version.index
 
     async def watch(self, url: str, keys: Sequence[str]) -> None:
         await trio.sleep_forever()
@@ -105,14 +105,14 @@ class EtcdV2:
     async def wait(self, url: str, key: str, index: int) -> KeyVersion | None:
         path = f"{_path(key)}?wait=true&waitIndex={index + 1}"
         try:
-            async with self._http.open(url, "GET", path, headers=self._headers()) as poll:
-                start_index = v2_index(poll.headers)
+            async with self._http.open(url, "GET", path, headers=self._auth_headers()) as poll:
+                start_index = parse_v2_index(poll.headers)
                 response = await poll.read_all()
         except EtcdResponseTooLarge:
             return None
         if not response.body:
             raise SourceError(f"{url}: etcd ended a watch request without reporting a change")
-        version = v2_reading(response, key).version
+        version = parse_v2_reading(response, key).version
         # A change from before the poll began may already have been superseded. Return None for it,
         # so that the caller reads the key's current value.
         return version if version.index > start_index else None
@@ -120,12 +120,12 @@ class EtcdV2:
     async def _get(self, url: str, key: str) -> ClientResponse:
         # Use a quorum read, because a partitioned member would return stale data.
         path = f"{_path(key)}?quorum=true"
-        return await self._http.call(url, "GET", path, headers=self._headers())
+        return await self._http.call(url, "GET", path, headers=self._auth_headers())
 
-    def _headers(self) -> dict[str, str]:
+    def _auth_headers(self) -> dict[str, str]:
         if self._login.user is None:
             return {}
-        credentials = f"{self._login.user}:{self._login.password()}".encode()
+        credentials = f"{self._login.user}:{self._login.get_password()}".encode()
         return {"Authorization": f"Basic {b64encode(credentials).decode('ascii')}"}
 
 
@@ -133,7 +133,7 @@ def _path(key: str) -> str:
     return f"/v2/keys/{quote(key, safe='')}"
 
 
-WATCH_RESTART_S = 1.0
+WATCH_RESTART_DELAY_S = 1.0
 """The delay before a watch is restarted after a message that was too large to read."""
 # This header makes etcd end a watch on a member that has lost its leader. The watch would otherwise
 # hang forever.
@@ -157,7 +157,7 @@ class EtcdV3:
 
     name = "v3"
 
-    def __init__(self, http: EtcdHttp, login: Login) -> None:
+    def __init__(self, http: EtcdHttp, login: Credentials) -> None:
         self._http = http
         self._login = login
         # The authentication token. None until the first login; "" if etcd has authentication
@@ -180,26 +180,26 @@ class EtcdV3:
 
     async def _read(self, url: str, key: str, *, keys_only: bool = False) -> KeyReading:
         content = v3_range_body(key, keys_only=keys_only)
-        return v3_reading(await self._post(url, "/v3/kv/range", content), key)
+        return parse_v3_reading(await self._post(url, "/v3/kv/range", content), key)
 
     async def write(self, url: str, current: KeyVersion, value: bytes) -> int:
-        return v3_revision(await self._post(url, "/v3/kv/txn", v3_compare_and_put(current, value)))
+        return v3_revision(await self._post(url, "/v3/kv/txn", v3_txn_body(current, value)))
 
     async def watch(self, url: str, keys: Sequence[str]) -> None:
         try:
             while True:
                 try:
-                    await self._watch(url, keys)
+                    await self._consume_watch_stream(url, keys)
                 except EtcdResponseTooLarge:
                     # A watch message was too large to read, so it is unknown which keys changed.
                     # Start a new watch, which begins after that message and causes all keys to be
                     # read again.
-                    await trio.sleep(WATCH_RESTART_S)
+                    await trio.sleep(WATCH_RESTART_DELAY_S)
         finally:
             self._watched_values.clear()
 
-    async def _watch(self, url: str, keys: Sequence[str]) -> None:
-        headers = {**_REQUIRE_LEADER_HEADER, **await self._authorization(url)}
+    async def _consume_watch_stream(self, url: str, keys: Sequence[str]) -> None:
+        headers = {**_REQUIRE_LEADER_HEADER, **await self._auth_headers(url)}
         created_count = 0
         async with self._http.open(
             url, "POST", "/v3/watch", content=v3_watch_body(keys), headers=headers
@@ -223,9 +223,9 @@ class EtcdV3:
 
     def _parse_message(self, line: bytes) -> WatchMessage:
         try:
-            return v3_watch_message(line)
+            return parse_v3_watch_message(line)
         except EtcdRefused as error:
-            if error.unauthorized:
+            if error.is_unauthorized:
                 self._token = None
             raise
 
@@ -238,7 +238,7 @@ class EtcdV3:
 
     async def _post(self, url: str, path: str, content: bytes) -> ClientResponse:
         had_token = self._token is not None
-        headers = await self._authorization(url)
+        headers = await self._auth_headers(url)
         response = await self._http.call(url, "POST", path, content=content, headers=headers)
         if self._login.user is not None and v3_needs_login(response):
             self._token = None
@@ -246,11 +246,11 @@ class EtcdV3:
                 return await self._post(url, path, content)
         return response
 
-    async def _authorization(self, url: str) -> dict[str, str]:
+    async def _auth_headers(self, url: str) -> dict[str, str]:
         if self._login.user is None:
             return {}
         if self._token is None:
-            content = v3_login_body(self._login.user, self._login.password())
+            content = v3_login_body(self._login.user, self._login.get_password())
             response = await self._http.call(url, "POST", "/v3/auth/authenticate", content=content)
-            self._token = v3_token(response)
+            self._token = parse_v3_token(response)
         return {"Authorization": self._token} if self._token else {}

@@ -36,7 +36,7 @@ from dnslb.sources.prober.https_limiter import AdmittedRequest, HandshakeLimiter
 from dnslb.sources.prober.idle_connections import HostPort, IdleConnections, TrackedRequest
 from dnslb.sources.prober.request_pacer import RequestPacer
 from dnslb.sources.prober.result import (
-    ALWAYS_HEALTHY,
+    ALWAYS_HEALTHY_RESULT,
     RETRY_RESULT,
     CheckFailed,
     CheckResult,
@@ -47,7 +47,7 @@ from dnslb.sources.prober.result import (
 
 _WRITE_EVENTS = select.EPOLLOUT | select.EPOLLONESHOT
 _READ_EVENTS = select.EPOLLIN | select.EPOLLONESHOT
-_REDIRECTED = CheckResult(None, Reason("other", "redirected"))
+_REDIRECT_RESULT = CheckResult(None, Reason("other", "redirected"))
 EPOLL_EVENTS_MAX = 128
 """The maximum number of epoll events per `collect`, which blocks the event loop for a few ms."""
 
@@ -82,9 +82,9 @@ class CheckRunner(Generic[K]):
         self.handshake_limiter = HandshakeLimiter()
         self.pacer = RequestPacer()
         self._servers = ServerStates(seen_protocols)
-        self.searcher = RegexSearcher(nursery)
-        self.targets = TargetResolver(nursery, resolver)
-        self._commands = trio.CapacityLimiter(exec_check.CONCURRENCY_MAX)
+        self.regex_searcher = RegexSearcher(nursery)
+        self.target_resolver = TargetResolver(nursery, resolver)
+        self._limiter = trio.CapacityLimiter(exec_check.CONCURRENCY_MAX)
 
     def __enter__(self) -> CheckRunner[K]:
         return self
@@ -94,7 +94,7 @@ class CheckRunner(Generic[K]):
             check.cancel()
         self.idle_connections.close()
         self._servers.close()
-        self.searcher.close()
+        self.regex_searcher.close()
         self.epoll.close()
 
     @property
@@ -115,9 +115,9 @@ class CheckRunner(Generic[K]):
     def retain(self, host_ports: Collection[HostPort], is_current: Callable[[K], bool]) -> None:
         """Close idle connections whose target is not in ``host_ports`` or whose check is gone."""
         self.idle_connections.retain(host_ports, is_current)
-        self.handshake_limiter.retain(host_ports)
+        self.handshake_limiter.retain_baselines(host_ports)
         self.pacer.forget_expired(mono_s())
-        self._servers.retain({*host_ports, *self.targets.retain(host_ports)})
+        self._servers.retain({*host_ports, *self.target_resolver.retain(host_ports)})
 
     def start(
         self, key: K, monitor: Monitor, names: Collection[str] = ()
@@ -128,23 +128,23 @@ class CheckRunner(Generic[K]):
         """
         match runner := check_type_of(monitor).runner:
             case "epoll-tcp":
-                return self._connect(key, monitor, names, sends_request=False)
+                return self._start_epoll_check(key, monitor, names, sends_request=False)
             case "epoll-http" if self.pacer.servers and self.pacer.is_paced(monitor, mono_s()):
                 return self._start_task(key, monitor, names)
             case "epoll-http" if http.body_regex_of(monitor) is None:
-                return self._connect(key, monitor, names, sends_request=True)
+                return self._start_epoll_check(key, monitor, names, sends_request=True)
             case "epoll-http" | "task":
                 return self._start_task(key, monitor, names)
             case "command":
                 task = _TaskCheck(key, monitor, self)
-                self._nursery.start_soon(task.run_command, self._trust_store, names, self._commands)
+                self._nursery.start_soon(task.run_command, self._trust_store, names, self._limiter)
                 return task
             case "constant":
-                return ALWAYS_HEALTHY
+                return ALWAYS_HEALTHY_RESULT
             case _:
                 assert_never(runner)
 
-    def _connect(
+    def _start_epoll_check(
         self, key: K, monitor: Monitor, names: Collection[str], *, sends_request: bool
     ) -> RunningCheck | CheckResult:
         """Start connecting for a tcp or http check, and register its socket with epoll.
@@ -163,8 +163,8 @@ class CheckRunner(Generic[K]):
             sock.close()
             return self._end_unstarted(request, immediate_error_result(error.errno or 0))
         fd = sock.fileno()
-        kind = _HttpCheck if sends_request else _TcpCheck
-        check = self.checks_by_fd[fd] = kind(key, monitor, names, sock, fd, request, self)
+        check_class = _HttpCheck if sends_request else _TcpCheck
+        check = self.checks_by_fd[fd] = check_class(key, monitor, names, sock, fd, request, self)
         return check
 
     async def explain(
@@ -185,10 +185,10 @@ class CheckRunner(Generic[K]):
         key: K,
         monitor: Monitor,
         names: Collection[str],
-        redirected_to: RequestTarget | None = None,
+        redirect_target: RequestTarget | None = None,
     ) -> _TaskCheck[K]:
         task = _TaskCheck(key, monitor, self)
-        self._nursery.start_soon(task.run, self._trust_store, names, redirected_to, self._servers)
+        self._nursery.start_soon(task.run, self._trust_store, names, redirect_target, self._servers)
         return task
 
     async def wait(self) -> None:
@@ -227,11 +227,11 @@ class CheckRunner(Generic[K]):
             return
         if isinstance(outcome, CheckResult):
             if not outcome.healthy:
-                self.pacer.note_failure(check.monitor, outcome.reason, mono_s())
+                self.pacer.record_failure(check.monitor, outcome.reason, mono_s())
             final_result = check.finish(self.idle_connections, outcome)
             results += [(check.key, result) for result in final_result]
         else:
-            check.finish(self.idle_connections, _REDIRECTED)
+            check.finish(self.idle_connections, _REDIRECT_RESULT)
             check.redirect = self._start_task(check.key, check.monitor, check.names, outcome)
 
 
@@ -296,7 +296,7 @@ class _HttpCheck(_EpollCheck[K]):
     _send_buffer: bytes = b""
     _keep_alive: bool = False
     _stays_open: bool = False
-    _is_last: bool = False
+    _is_last_request: bool = False
 
     @property
     def delayed_s(self) -> float:
@@ -313,11 +313,11 @@ class _HttpCheck(_EpollCheck[K]):
                 result = tcp.finish_connect(self.sock, self.monitor.port)
                 if not result.healthy:
                     return result
-                exchange = self._begin()
+                exchange = self._start_exchange()
             if self._send_buffer:
                 self._send_buffer = self._send_buffer[self.sock.send(self._send_buffer) :]
             elif (response := exchange.receive(self._receive(exchange))) is not None:
-                self._is_last = not self._keep_alive or exchange.server_closes(response)
+                self._is_last_request = not self._keep_alive or exchange.server_closes(response)
                 outcome = http.evaluate_response(self.monitor, self._target, response, self.names)
                 is_healthy = isinstance(outcome, CheckResult) and bool(outcome.healthy)
                 self._stays_open = is_healthy and self._keep_alive and exchange.stays_open(response)
@@ -331,7 +331,7 @@ class _HttpCheck(_EpollCheck[K]):
         self.runner.epoll.modify(self.fd, _WRITE_EVENTS if self._send_buffer else _READ_EVENTS)
         return None
 
-    def _begin(self) -> CheckExchange:
+    def _start_exchange(self) -> CheckExchange:
         self._keep_alive = self.tracked_request is not None and self.tracked_request.keep_open
         target = self._target = http.first_target(self.monitor)
         exchange = CheckExchange(target.target, target.authority, self.monitor, self._keep_alive)
@@ -344,7 +344,7 @@ class _HttpCheck(_EpollCheck[K]):
         except BlockingIOError:
             raise
         except OSError:
-            if not exchange.has_begun:
+            if not exchange.has_response_data:
                 raise
             # Treat a reset as EOF: a server sends one if it closes without reading the whole
             # request.
@@ -362,9 +362,9 @@ class _HttpCheck(_EpollCheck[K]):
         del self.runner.checks_by_fd[self.fd]
         if request is not None and self._stays_open:
             should_repeat = idle_pool.keep(request, self.key, self.sock)
-        elif self._is_last:
+        elif self._is_last_request:
             self.runner.epoll.unregister(self.fd)
-            idle_pool.dismiss(self.sock)
+            idle_pool.drain_and_close(self.sock)
         else:
             self.sock.close()
         if request and idle_pool.end(request, result.healthy, is_connected=self.is_connected):
@@ -407,14 +407,14 @@ class _TaskCheck(Generic[K]):
         servers: ServerStates,
     ) -> None:
         with self._scope:
-            if redirected_to is not None and (redirected_to.is_https or not trust.is_prepared):
+            if redirected_to is not None and (redirected_to.is_https or not trust.has_read_cas):
                 with self._track_delay():
                     await trust.ensure_loaded()
-            result = await self._check(
+            result = await self._run_check(
                 CheckContext(trust, names, self, redirected_to, servers, progress=self._progress)
             )
             if not result.healthy:
-                self._runner.pacer.note_failure(self._monitor, result.reason, mono_s())
+                self._runner.pacer.record_failure(self._monitor, result.reason, mono_s())
             if self._end_request(result.healthy):
                 result = RETRY_RESULT
             self._runner.ended_checks.append((self._key, self, result))
@@ -431,15 +431,15 @@ class _TaskCheck(Generic[K]):
             with self._track_delay():
                 await limiter.acquire_on_behalf_of(self)
             try:
-                result = await self._check(CheckContext(trust_store, names))
+                result = await self._run_check(CheckContext(trust_store, names))
             finally:
                 limiter.release_on_behalf_of(self)
             self._runner.ended_checks.append((self._key, self, result))
             self._runner.wake()
 
-    async def _check(self, context: CheckContext) -> CheckResult:
+    async def _run_check(self, context: CheckContext) -> CheckResult:
         if self._monitor.cname is not None:
-            resolution = await self._runner.targets.find(self._monitor, self._track_delay)
+            resolution = await self._runner.target_resolver.lookup(self._monitor, self._track_delay)
             if isinstance(resolution, CheckResult):
                 return resolution
             context = context._replace(host=resolution)
@@ -473,7 +473,7 @@ class _TaskCheck(Generic[K]):
 
     async def search(self, expression: str, body: bytes) -> bool | None:
         with self._track_delay():
-            return await self._runner.searcher.search(expression, body)
+            return await self._runner.regex_searcher.search(expression, body)
 
     @contextlib.contextmanager
     def _track_delay(self) -> Iterator[None]:
@@ -503,7 +503,7 @@ class _TaskCheck(Generic[K]):
             self._should_repeat = self._runner.idle_connections.keep(self._tracked, self._key, sock)
 
     def dismiss(self, sock: socket.socket) -> None:
-        self._runner.idle_connections.dismiss(sock)
+        self._runner.idle_connections.drain_and_close(sock)
 
     def _end_request(self, healthy: bool | None) -> bool:
         """End the current request; return whether to retry it (see `IdleConnections.end`)."""

@@ -58,7 +58,7 @@ class GracefulCloser:
 
     def __init__(self, epoll: select.epoll) -> None:
         self._epoll = epoll
-        self._by_fd: dict[int, _DrainingConnection] = {}
+        self._conns_by_fd: dict[int, _DrainingConnection] = {}
         self._next_port_at = -math.inf
 
     def close_now(self, sock: socket.socket) -> None:
@@ -66,12 +66,12 @@ class GracefulCloser:
         now = mono_s()
         if leaves_port := self._next_port_at <= now:
             self._next_port_at = max(self._next_port_at, now - 1.0) + 1 / PORTS_RATE
-        close_gracefully(sock, leaves_port=leaves_port)
+        close_gracefully(sock, allow_time_wait=leaves_port)
 
     def drain_and_close(self, sock: socket.socket) -> None:
         """Drain a connection, and close it when the server does or after `DRAIN_S_MAX`."""
         connection = _DrainingConnection(sock, mono_s() + DRAIN_S_MAX)
-        if len(self._by_fd) >= COUNT_MAX or self._epoll.closed or connection.is_drained():
+        if len(self._conns_by_fd) >= COUNT_MAX or self._epoll.closed or connection.is_drained():
             sock.close()
             return
         try:
@@ -80,11 +80,11 @@ class GracefulCloser:
         except OSError:
             sock.close()
             return
-        self._by_fd[sock.fileno()] = connection
+        self._conns_by_fd[sock.fileno()] = connection
 
     def handle_readable(self, fd: int) -> bool:
         """Handle a readable socket; return whether it is one of those being drained."""
-        if (connection := self._by_fd.get(fd)) is None:
+        if (connection := self._conns_by_fd.get(fd)) is None:
             return False
         if connection.is_drained():
             self._close_connection(fd, connection)
@@ -92,20 +92,20 @@ class GracefulCloser:
 
     @property
     def due_at(self) -> float:
-        """The monotonic time at which `expire` must next be called."""
-        return next((connection.deadline for connection in self._by_fd.values()), math.inf)
+        """The monotonic time at which `close_expired` must next be called."""
+        return next((connection.deadline for connection in self._conns_by_fd.values()), math.inf)
 
-    def expire(self) -> None:
+    def close_expired(self) -> None:
         """Close the connections whose drain time has run out."""
-        while self._by_fd and self.due_at <= mono_s():
-            self._close_connection(*next(iter(self._by_fd.items())))
+        while self._conns_by_fd and self.due_at <= mono_s():
+            self._close_connection(*next(iter(self._conns_by_fd.items())))
 
     def close(self) -> None:
         """Close all connections that are being drained."""
-        for fd, connection in tuple(self._by_fd.items()):
+        for fd, connection in tuple(self._conns_by_fd.items()):
             self._close_connection(fd, connection)
 
     def _close_connection(self, fd: int, connection: _DrainingConnection) -> None:
-        del self._by_fd[fd]
+        del self._conns_by_fd[fd]
         self._epoll.unregister(fd)
         connection.sock.close()

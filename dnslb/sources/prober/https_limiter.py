@@ -92,7 +92,7 @@ class HandshakeLimiter:
         async with self._lock:
             pass
 
-    def retain(self, servers: Container[HostPort]) -> None:
+    def retain_baselines(self, servers: Container[HostPort]) -> None:
         """Forget the baseline latencies of all targets that are not in ``servers``."""
         self._baseline_s = {key: s for key, s in self._baseline_s.items() if key in servers}
 
@@ -115,8 +115,8 @@ class HandshakeLimiter:
             self._baseline_s[request.server] = min(latency_s, usual_s * BASELINE_DRIFT or latency_s)
         if has_responded and latency_s < max(request.timeout_s / 2, 2 * usual_s):
             self._late_score = max(0.0, self._late_score - LATE_SCORE_DECREMENT)
-            is_known = self._concurrency < self._known_good_limit
-            self._concurrency += LIMIT_GROWTH if is_known else SLOW_GROWTH_STEP / self._concurrency
+            is_proven = self._concurrency < self._known_good_limit
+            self._concurrency += LIMIT_GROWTH if is_proven else SLOW_GROWTH_STEP / self._concurrency
         # Count a late response only if its request began after the concurrency limit was last
         # halved. Earlier requests were part of the overload that has already been handled.
         elif request.began_at > self._halved_at:

@@ -39,7 +39,7 @@ log = logging.getLogger("dnslb.sources.prober.held")
 HostPort = tuple[str, int]
 """An address and a port."""
 
-IDLE_MAX = 20_000
+CONNS_MAX = 20_000
 SPARE_CONNECTIONS = 3
 """How many more connections a server must be able to accept for dnslb to keep an idle one.
 
@@ -90,7 +90,7 @@ _EPOLL_EVENTS = select.EPOLLIN | select.EPOLLRDHUP | select.EPOLLET
 def default_idle_max() -> int:
     """Return the default limit on idle connections: a quarter of the file descriptor limit."""
     soft_limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return IDLE_MAX if soft_limit == resource.RLIM_INFINITY else min(soft_limit // 4, IDLE_MAX)
+    return CONNS_MAX if soft_limit == resource.RLIM_INFINITY else min(soft_limit // 4, CONNS_MAX)
 
 
 @dataclass(slots=True, eq=False)
@@ -154,7 +154,7 @@ class TrackedRequest(Generic[K]):
     """The extra connections that were opened to test whether the server has spare capacity."""
 
     @property
-    def has_made_room(self) -> bool:
+    def has_evicted_idle_sock(self) -> bool:
         """Whether the idle connection was closed to make room for this or a concurrent request."""
         return self.idle_sock is not None and self.idle_sock is self.state.evicted_sock
 
@@ -171,19 +171,19 @@ class IdleConnections(Generic[K]):
         self._count_max = default_idle_max() if count_max is None else count_max
         self._graceful_closer = GracefulCloser(epoll)
         self._states: dict[HostPort, _ServerState[K]] = {}
-        self._by_fd: dict[int, _ServerState[K]] = {}
+        self._states_by_fd: dict[int, _ServerState[K]] = {}
         self._pending_requests: list[tuple[float, int, TrackedRequest[K]]] = []
         self._sequence = itertools.count()
         self._polled_at = 0.0
-        self._was_full = False
+        self._has_warned_of_limit = False
 
     def __len__(self) -> int:
-        return len(self._by_fd)
+        return len(self._states_by_fd)
 
     def close(self) -> None:
         """Close all idle, trial and draining connections."""
-        for state in tuple(self._by_fd.values()):
-            self._release(state)
+        for state in tuple(self._states_by_fd.values()):
+            self._close_idle_connection(state)
         for _, _, request in self._pending_requests:
             self._close_trial_connections(request)
         self._graceful_closer.close()
@@ -192,7 +192,7 @@ class IdleConnections(Generic[K]):
         """Gracefully close the connection of a finished check that expects no more data."""
         self._graceful_closer.close_now(sock)
 
-    def dismiss(self, sock: socket.socket) -> None:
+    def drain_and_close(self, sock: socket.socket) -> None:
         """Close a connection once the server has sent the rest of its response."""
         self._graceful_closer.drain_and_close(sock)
 
@@ -210,12 +210,12 @@ class IdleConnections(Generic[K]):
         An idle connection is only useful while there is a check to rerun when the server closes it.
         """
         for server in [server for server in self._states if server not in servers]:
-            self._release(self._states.pop(server))
+            self._close_idle_connection(self._states.pop(server))
         for state in self._states.values():
             state.failing_monitors.clear()
             state.retry_monitor = None
             if state.key is not None and not is_current(state.key):
-                self._release(state)
+                self._close_idle_connection(state)
 
     # --------------------------------------------------------------------------- one request
 
@@ -230,16 +230,18 @@ class IdleConnections(Generic[K]):
             if monitor.hold:
                 self._states[server] = state
         grace_s = min(SLOW_CHECK_S, monitor.timeout_s / 4)
-        keeps = self._is_wanted(state, key, monitor, now)
+        keep_open = self._should_keep(state, key, monitor, now)
         is_retry = state.retry_monitor is not None and state.retry_monitor == monitor
-        request = TrackedRequest(monitor, server, state, keeps, now, grace_s, state.sock, is_retry)
+        request = TrackedRequest(
+            monitor, server, state, keep_open, now, grace_s, state.sock, is_retry
+        )
         if state.sock is not None:
             slow_s = max(SLOW_CHECK_S if state.has_capacity else TRIAL_S, 2 * state.latency_s)
             slow_s = min(slow_s, monitor.timeout_s / 2)
             heapq.heappush(self._pending_requests, (now + slow_s, next(self._sequence), request))
             request.is_trial = state.key is key
-            is_plain = monitor.protocol == "http" and not monitor.proxy_protocol
-            if request.is_trial and not state.has_capacity and is_plain:
+            is_plain_http = monitor.protocol == "http" and not monitor.proxy_protocol
+            if request.is_trial and not state.has_capacity and is_plain_http:
                 # Trial connections send nothing. A server that expects TLS or a PROXY header may
                 # log each as an error, so they are opened only for plain HTTP.
                 self._open_trial_connections(request)
@@ -254,11 +256,11 @@ class IdleConnections(Generic[K]):
         while request.trial_socks:
             self._graceful_closer.close_now(request.trial_socks.pop())
 
-    def _is_wanted(self, state: _ServerState[K], key: K, monitor: Monitor, now: float) -> bool:
+    def _should_keep(self, state: _ServerState[K], key: K, monitor: Monitor, now: float) -> bool:
         if not monitor.hold or now < state.backoff_until or state.retry_monitor is not None:
             return False
         if state.sock is None:
-            if is_full := len(self._by_fd) >= self._count_max:
+            if is_full := len(self._states_by_fd) >= self._count_max:
                 self._warn_limit_reached()
             return not is_full
         # Normally only the check that opened the idle connection replaces it. Another monitor of
@@ -266,8 +268,8 @@ class IdleConnections(Generic[K]):
         return state.key is key or now >= state.idle_since + monitor.interval_s
 
     def _warn_limit_reached(self) -> None:
-        if not self._was_full:
-            self._was_full = True
+        if not self._has_warned_of_limit:
+            self._has_warned_of_limit = True
             log.warning(
                 "idle connection limit reached (%d endpoints); failures of the remaining "
                 "endpoints are detected more slowly. Raise the open file limit (LimitNOFILE) "
@@ -283,12 +285,12 @@ class IdleConnections(Generic[K]):
         """
         state, now = request.state, mono_s()
         is_wanted = self._states.get(request.server) is state and not self._epoll.closed
-        if request.has_made_room or state.retry_monitor is not None or not is_wanted:
+        if request.has_evicted_idle_sock or state.retry_monitor is not None or not is_wanted:
             sock.close()
             return False
         if state.sock is not None:
             state.close_count *= CLOSE_COUNT_DECAY
-            self._release(state)
+            self._close_idle_connection(state)
         try:
             try:
                 self._epoll.modify(sock.fileno(), _EPOLL_EVENTS)
@@ -298,7 +300,7 @@ class IdleConnections(Generic[K]):
         except OSError:
             sock.close()
             return False
-        self._by_fd[sock.fileno()] = state
+        self._states_by_fd[sock.fileno()] = state
         state.sock, state.key, state.dropped_bytes = sock, key, 0
         state.idle_since, state.latency_s = now, now - request.began_at
         return not state.has_capacity and request.idle_sock is None
@@ -322,15 +324,15 @@ class IdleConnections(Generic[K]):
                 state.failing_monitors.discard(monitor)
             if request.is_retry:
                 self._back_off(state, REFUSAL_PENALTY)
-            elif request.has_made_room:
+            elif request.has_evicted_idle_sock:
                 if not state.has_capacity:
                     self._back_off(state)
             elif request.is_trial:
                 state.has_capacity = True
         elif healthy is False:
-            is_new = monitor not in state.failing_monitors
+            is_new_failure = monitor not in state.failing_monitors
             state.failing_monitors.add(monitor)
-            if is_new and request.idle_sock is not None:
+            if is_new_failure and request.idle_sock is not None:
                 self._close_to_make_room(state)
                 if is_connected and not state.has_capacity:
                     # The server may limit its request rate. Every trial check that follows a new
@@ -354,14 +356,14 @@ class IdleConnections(Generic[K]):
         """
         if self._graceful_closer.handle_readable(fd):
             return None
-        if (state := self._by_fd.get(fd)) is None or state.sock is None:
+        if (state := self._states_by_fd.get(fd)) is None or state.sock is None:
             return None
         try:
             while data := state.sock.recv(DROPPED_BYTES_MAX):
                 state.dropped_bytes += len(data)
                 if state.dropped_bytes > DROPPED_BYTES_MAX:
                     self._back_off(state)
-                    self._release(state)
+                    self._close_idle_connection(state)
                     return None
         except BlockingIOError:
             return None
@@ -369,12 +371,12 @@ class IdleConnections(Generic[K]):
             pass  # A reset also means that the server closed the connection.
         key = state.key
         self._count_early_close(state)
-        self._release(state)
+        self._close_idle_connection(state)
         return key
 
     def close_blocking_connections(self) -> None:
         """Close the idle connections that may be blocking a slow check."""
-        self._graceful_closer.expire()
+        self._graceful_closer.close_expired()
         now = mono_s()
         has_stalled = now - self._polled_at > POLL_GAP_S_MAX
         self._polled_at = now
@@ -400,7 +402,7 @@ class IdleConnections(Generic[K]):
 
     def _close_to_make_room(self, state: _ServerState[K]) -> None:
         state.evicted_sock = state.sock or state.evicted_sock
-        self._release(state)
+        self._close_idle_connection(state)
 
     def _back_off(self, state: _ServerState[K], close_count: float = EARLY_CLOSES_MAX - 1) -> None:
         if mono_s() < state.backoff_until:
@@ -415,10 +417,10 @@ class IdleConnections(Generic[K]):
             backoff_s: float = BACKOFF_S * 2 ** (state.close_count - EARLY_CLOSES_MAX)
             state.backoff_until = mono_s() + min(backoff_s, BACKOFF_S_MAX)
 
-    def _release(self, state: _ServerState[K]) -> None:
+    def _close_idle_connection(self, state: _ServerState[K]) -> None:
         sock, state.sock, state.key = state.sock, None, None
         if sock is None:
             return
-        del self._by_fd[sock.fileno()]
+        del self._states_by_fd[sock.fileno()]
         self._epoll.unregister(sock.fileno())
         self._graceful_closer.close_now(sock)

@@ -26,7 +26,7 @@ Examining each response would add about 4% to the cost of an http check.
 
 
 @dataclass(slots=True)
-class _History:
+class _OriginHistory:
     last_sign: OriginSign
     """What seemed to have produced the latest response, such as a cache or a static file."""
     was_dynamic: bool = False
@@ -50,7 +50,7 @@ class OriginTracker:
     """
 
     def __init__(self) -> None:
-        self._histories: dict[Monitor, _History] = {}
+        self._histories: dict[Monitor, _OriginHistory] = {}
         self._notes_cache: tuple[MonitorList, Mapping[int, OriginNote]] | None = None
 
     def is_due(self, monitor: Monitor, now: float) -> bool:
@@ -68,19 +68,19 @@ class OriginTracker:
         history = self._histories.get(monitor)
         is_repeated = history is not None and history.last_sign == sign
         if history is None:
-            history = self._histories[monitor] = _History(sign)
-        history.last_sign, note = sign, history.note
+            history = self._histories[monitor] = _OriginHistory(sign)
+        history.last_sign, origin = sign, history.note
         if is_repeated:
-            note = _classify_origin(history, sign, now)
+            origin = _classify_origin(history, sign, now)
             history.due_at = now + SAMPLE_INTERVAL_S * min(monitor.interval_s, 1.0)
-        elif note is None and sign != "none" and not (sign == "file" and history.was_dynamic):
-            note = "cache" if sign == "stale" else sign
-        if note == history.note:
+        elif origin is None and sign != "none" and not (sign == "file" and history.was_dynamic):
+            origin = "cache" if sign == "stale" else sign
+        if origin == history.note:
             return False
-        history.note, self._notes_cache = note, None
+        history.note, self._notes_cache = origin, None
         return True
 
-    def notes(self, monitors: MonitorList) -> Mapping[int, OriginNote]:
+    def origins_by_index(self, monitors: MonitorList) -> Mapping[int, OriginNote]:
         """Return what seems to answer each check (such as a cache), by index in ``monitors``, and
         forget all other monitors.
 
@@ -94,7 +94,7 @@ class OriginTracker:
         return self._notes_cache[1]
 
 
-def _classify_origin(history: _History, sign: OriginSign, now: float) -> OriginNote | None:
+def _classify_origin(history: _OriginHistory, sign: OriginSign, now: float) -> OriginNote | None:
     """Return what answers a monitor's checks, such as a cache; None if it is the application.
 
     ``sign`` is a hint that at least two consecutive responses have given.

@@ -21,7 +21,7 @@ PACING_DURATION_S = 600.0
 
 
 @dataclass(slots=True)
-class _Server:
+class _PacedServer:
     next_slot_at: float
     until: float
 
@@ -30,14 +30,14 @@ class RequestPacer:
     """Assigns start times to the requests to each paced server, by address."""
 
     def __init__(self) -> None:
-        self.servers: dict[str, _Server] = {}
+        self.servers: dict[str, _PacedServer] = {}
 
-    def note_failure(self, monitor: Monitor, reason: Reason, now: float) -> None:
+    def record_failure(self, monitor: Monitor, reason: Reason, now: float) -> None:
         """Start pacing a server if ``reason`` may be its rate limit."""
         server = self.servers.get(monitor.host)
         if reason.may_be_rate_limit:
-            next_at = max(now + _gap_s(monitor), server.next_slot_at if server else now)
-            self.servers[monitor.host] = _Server(next_at, now + PACING_DURATION_S)
+            next_slot_at = max(now + _slot_gap_s(monitor), server.next_slot_at if server else now)
+            self.servers[monitor.host] = _PacedServer(next_slot_at, now + PACING_DURATION_S)
         elif server is not None and reason.kind == "refused":
             server.next_slot_at = now  # The request did not arrive, so the next one need not wait.
 
@@ -54,12 +54,12 @@ class RequestPacer:
         if server.next_slot_at > now:
             server.until = now + PACING_DURATION_S
         slot_at = max(now, server.next_slot_at)
-        server.next_slot_at = slot_at + _gap_s(monitor)
+        server.next_slot_at = slot_at + _slot_gap_s(monitor)
         return slot_at - now
 
     def forget_expired(self, now: float) -> None:
         self.servers = {host: server for host, server in self.servers.items() if now < server.until}
 
 
-def _gap_s(monitor: Monitor) -> float:
+def _slot_gap_s(monitor: Monitor) -> float:
     return min(REQUEST_GAP_S, monitor.interval_s / 4)

@@ -68,12 +68,12 @@ class CheckFailed(Exception):
         self.result = result
 
 
-SUCCESS = CheckResult(True, Reason("other", "success"))
+PASS_RESULT = CheckResult(True, Reason("other", "success"))
 RETRY_RESULT = CheckResult(None, Reason("other", "the check will be retried"))
 """The result of a failed check that must be retried, because dnslb's own idle connection to the
 server may have caused the failure.
 """
-ALWAYS_HEALTHY = CheckResult(True, Reason("other", "unknown"))
+ALWAYS_HEALTHY_RESULT = CheckResult(True, Reason("other", "unknown"))
 """The result for protocol ``none``, with the message that the Go healthagent uses."""
 
 REFUSED = Reason("refused")
@@ -144,9 +144,9 @@ def not_checked(reason: str) -> CheckResult:
     return CheckResult(None, Reason("not-checked", bounded_message(reason)))
 
 
-def _remote_error_result(code: int) -> CheckResult:
-    return _REMOTE_ERROR_RESULTS.get(code) or failed(os.strerror(code).lower())
+def _remote_error_result(error_code: int) -> CheckResult:
+    return _REMOTE_ERROR_RESULTS.get(error_code) or failed(os.strerror(error_code).lower())
 
 
-def _local_error(code: int) -> CheckResult:
-    return not_checked(_LOCAL_ERROR_TEXTS.get(code) or os.strerror(code).lower())
+def _local_error(error_code: int) -> CheckResult:
+    return not_checked(_LOCAL_ERROR_TEXTS.get(error_code) or os.strerror(error_code).lower())

@@ -35,7 +35,7 @@ from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 MONITORS_MEDIA_TYPE = "application/vnd.dnslb.monitors+json"
 RECHECK_MEDIA_TYPE = "application/vnd.dnslb.doubts+json"
 """The media type of a long poll for the ids of monitors that other agents see failing."""
-FORCE_RECHECK = "anew:"
+FORCE_PREFIX = "anew:"
 """The prefix of a monitor id in a long poll response that requests an unconditional recheck.
 
 Agents of older releases ignore it as an unknown id.
@@ -63,7 +63,7 @@ It fits 20,000 failed endpoints with the Go healthagent's messages (170 bytes on
 with the longest message that dnslb keeps.
 """
 
-YEAR_10000 = 253_402_300_800
+EXPIRY_TS_MAX = 253_402_300_800
 """The Unix time that no certificate's expiry can exceed (RFC 5280 4.1.2.5)."""
 
 CONTRADICTION_REASON = Reason(
@@ -73,7 +73,7 @@ UNPRINTABLE_REASON = Reason("other", "(message omitted)")
 # The most check messages that are kept per report, because sanitizing them is slow.
 SANITIZED_MESSAGES_MAX = 200
 
-_FIELDS = {
+_JSON_KEYS = {
     "ip": "IP",
     "port": "Port",
     "healthy": "Healthy",
@@ -85,7 +85,7 @@ _FIELDS = {
 _ORIGINS: Mapping[str, OriginNote] = {note: note for note in get_args(OriginNote)}
 
 
-class LegacyStatus(msgspec.Struct, gc=False, frozen=True, rename=_FIELDS):
+class LegacyStatus(msgspec.Struct, gc=False, frozen=True, rename=_JSON_KEYS):
     """One entry of a legacy POST. An empty IP and port 0 mean that there is no result yet."""
 
     ip: str
@@ -95,7 +95,7 @@ class LegacyStatus(msgspec.Struct, gc=False, frozen=True, rename=_FIELDS):
     did_change: bool = False
 
 
-class RichStatus(msgspec.Struct, gc=False, frozen=True, rename=_FIELDS, omit_defaults=True):
+class RichStatus(msgspec.Struct, gc=False, frozen=True, rename=_JSON_KEYS, omit_defaults=True):
     """One entry of a POST in the rich format (`MONITORS_MEDIA_TYPE`)."""
 
     id: str
@@ -181,12 +181,12 @@ _decode_statuses = msgspec.json.Decoder(list[LegacyStatus]).decode
 _decode_rich_statuses = msgspec.json.Decoder(list[RichStatus]).decode
 _decode_ids = msgspec.json.Decoder(list[str]).decode
 _decode_urls = msgspec.json.Decoder(list[str]).decode
-_decode_objects = msgspec.json.Decoder(list[msgspec.Raw]).decode
+_decode_raw_entries = msgspec.json.Decoder(list[msgspec.Raw]).decode
 _decode_rich_monitor = msgspec.json.Decoder(RichMonitor).decode
 _encode = msgspec.json.encode
 
 # Parses msgspec's error messages, such as: Expected `int`, got `str` - at `$[3].Port`
-_MSGSPEC_ERROR = re.compile(
+_MSGSPEC_ERROR_PATTERN = re.compile(
     r"(?P<what>.*?)(?: - at `\$(?:\[(?P<index>\d+)\])?\.?(?P<key>[^`]*)`)?", re.DOTALL
 )
 
@@ -226,7 +226,7 @@ class WireMonitors:
         self._ips = [monitor.host for monitor in legacy_monitors]
         self._ports = [monitor.port for monitor in legacy_monitors]
         # If every monitor appears once and in order, votes need no reindexing.
-        self._is_direct = slots == list(range(len(monitors)))
+        self._is_identity_order = slots == list(range(len(monitors)))
         self._by_address: dict[tuple[str, int], list[int]] = {}
         for i in dict.fromkeys(slots):
             monitor = monitors.monitors[i]
@@ -241,13 +241,13 @@ class WireMonitors:
         ca_entries: dict[str, int] = {}
         self.rich_body = _encode(
             [
-                _to_rich(
+                _to_rich_monitor(
                     monitor,
                     self._ids[i],
                     monitors.names_of(i),
-                    _to_wire_http(monitor.http, entry, ca_entries),
+                    _to_wire_http(monitor.http, entry_index, ca_entries),
                 )
-                for entry, (i, monitor) in enumerate(rich_entries)
+                for entry_index, (i, monitor) in enumerate(rich_entries)
             ]
         )
         self.omitted_urls = tuple(m.url for m in monitors.monitors if not m.is_go_compatible)
@@ -261,22 +261,22 @@ class WireMonitors:
         """
         if is_rich:
             rich_statuses = _decode_or_raise(_decode_rich_statuses, body, "status")
-            result = self._match_ids(rich_statuses)
-            expiries = {
+            matched_votes = self._match_ids(rich_statuses)
+            cert_expiries = {
                 i: float(s.expires)
                 for s in rich_statuses
-                if 0 < s.expires < YEAR_10000 and (i := self._index_by_id.get(s.id)) is not None
+                if 0 < s.expires < EXPIRY_TS_MAX and (i := self._index_by_id.get(s.id)) is not None
             }
             origins = {
                 i: _ORIGINS[status.origin]
                 for status in rich_statuses
                 if status.origin in _ORIGINS and (i := self._index_by_id.get(status.id)) is not None
             }
-            return replace(result, cert_expiries=expiries, origins=origins)
+            return replace(matched_votes, cert_expiries=cert_expiries, origins=origins)
         statuses = _decode_or_raise(_decode_statuses, body, "status")
         if len(statuses) == len(self._slots) and (trust_position or self._has_unique_addresses):
             matched_by: MatchedBy = "position" if trust_position else "address"
-            if self._is_direct and self._are_in_order(statuses):
+            if self._is_identity_order and self._are_in_order(statuses):
                 return _match_in_order(statuses, matched_by)
             if trust_position and self._fit_positions(statuses):
                 pairs = zip(self._slots, statuses, strict=True)
@@ -305,8 +305,8 @@ class WireMonitors:
         disagree, the vote is unknown.
         """
         lookups = [(self._by_address.get((s.ip, s.port), ()), s) for s in statuses]
-        pairs = ((i, status) for targets, status in lookups for i in targets)
-        unmatched_count = sum(not targets and not _is_blank(status) for targets, status in lookups)
+        pairs = ((i, status) for monitor_indexes, status in lookups for i in monitor_indexes)
+        unmatched_count = sum(not indexes and not _is_blank(status) for indexes, status in lookups)
         result = _tally_votes(pairs, len(self.monitors), "address", unmatched_count)
         # A blank status cannot be attributed to a monitor.
         return replace(result, is_complete=not any(map(_is_blank, statuses)))
@@ -339,13 +339,13 @@ class StatusMatcher:
         *,
         is_rich: bool,
         trust_position: bool,
-        read: Callable[[], bytes] | None = None,
+        read_body: Callable[[], bytes] | None = None,
     ) -> MatchedVotes:
         """Return the votes in ``payload``, like `WireMonitors.match`, reusing the last
         result if nothing changed.
 
-        If the body contains more than the list of statuses, pass ``read``, a function that extracts
-        that list.
+        If the body contains more than the list of statuses, pass ``read_body``, a function that
+        extracts that list.
         """
         # Keep only a hash, because the bodies of all agents together can take many megabytes.
         cache_key = (hash(payload), wire_monitors, is_rich, trust_position)
@@ -353,8 +353,8 @@ class StatusMatcher:
         if last_match is not None and cache_key == self._cache_key:
             self._counts["unchanged"] += 1
             return last_match
-        statuses = payload if read is None else read()
-        result = wire_monitors.match(statuses, is_rich=is_rich, trust_position=trust_position)
+        body = payload if read_body is None else read_body()
+        result = wire_monitors.match(body, is_rich=is_rich, trust_position=trust_position)
         if last_match is not None:
             # If the votes or reasons are unchanged, keep the previous objects, so that later code
             # can detect that with a cheap identity test.
@@ -426,7 +426,7 @@ def _reasons(statuses: Iterable[tuple[int, AnyStatus]]) -> dict[int, Reason]:
 
 
 def _to_wire_http(
-    options: HttpOptions | None, entry: int, ca_entries: dict[str, int]
+    options: HttpOptions | None, entry_index: int, ca_entries: dict[str, int]
 ) -> WireHttp | None:
     """Return the wire form of ``options``, sending each CA only once per list.
 
@@ -436,13 +436,13 @@ def _to_wire_http(
         return None
     ca: str | int | None = None
     if options.ca is not None:
-        first_entry = ca_entries.setdefault(options.ca.value, entry)
-        ca = options.ca.value if first_entry == entry else first_entry
+        first_entry = ca_entries.setdefault(options.ca.value, entry_index)
+        ca = options.ca.value if first_entry == entry_index else first_entry
     headers = {name: value.value for name, value in options.headers}
     return WireHttp(options.method, headers, options.body, ca, options.server_name)
 
 
-def _from_wire_http(wire: WireHttp, entry: int, ca_by_entry: dict[int, str]) -> HttpOptions:
+def _from_wire_http(wire: WireHttp, entry_index: int, ca_by_entry: dict[int, str]) -> HttpOptions:
     """Decode the HTTP options of one entry in the monitor list.
 
     An entry may refer to the CA certificate of an earlier entry, so ``ca_by_entry`` collects those
@@ -455,7 +455,7 @@ def _from_wire_http(wire: WireHttp, entry: int, ca_by_entry: dict[int, str]) -> 
             f"the CA certificate refers to entry {wire.ca}, but that entry has no CA certificate"
         )
     if ca is not None:
-        ca_by_entry[entry] = ca
+        ca_by_entry[entry_index] = ca
     return HttpOptions(
         method=wire.method,
         headers=tuple((name, SourcedValue("", value)) for name, value in wire.headers.items()),
@@ -469,17 +469,17 @@ def _or_unset(value: T | None) -> T | msgspec.UnsetType:
     return value or msgspec.UNSET
 
 
-def _to_rich(
-    monitor: Monitor, id_: str, names: tuple[str, ...], http: WireHttp | None
+def _to_rich_monitor(
+    monitor: Monitor, monitor_id: str, lb_names: tuple[str, ...], wire_http: WireHttp | None
 ) -> RichMonitor:
-    is_basic = http is None and not monitor.has_script and monitor.role is None
+    is_basic = wire_http is None and not monitor.has_script and monitor.role is None
     connection = None
     if (has_certificate := monitor.client_certificate is not None) or monitor.proxy_protocol:
         connection = WireConnection(monitor.url, monitor.proxy_protocol, has_certificate)
     cname = monitor.cname and WireCname(monitor.url, monitor.cname.name, monitor.cname.target)
     password = monitor.password and monitor.password.value
     return RichMonitor(
-        id=id_,
+        id=monitor_id,
         url=monitor.url if is_basic and not (connection or cname) else msgspec.UNSET,
         check=msgspec.UNSET if is_basic or connection or cname else monitor.url,
         cname=cname or msgspec.UNSET,
@@ -490,14 +490,14 @@ def _to_rich(
         login=(monitor.user, password) if password else msgspec.UNSET,
         greeting=_or_unset(monitor.greeting_s),
         script=(monitor.send, monitor.expect_text) if monitor.has_script else msgspec.UNSET,
-        http=msgspec.UNSET if http is None else http,
+        http=msgspec.UNSET if wire_http is None else wire_http,
         interval=monitor.interval_s,
         timeout=monitor.timeout_s,
         rise=monitor.rise,
         fall=monitor.fall,
         host=monitor.host_header,
         expect=monitor.expect,
-        names=_or_unset(names),
+        names=_or_unset(lb_names),
         hold=msgspec.UNSET if monitor.hold == monitor.persistent_by_default else monitor.hold,
     )
 
@@ -509,7 +509,7 @@ class FetchedMonitorList:
     is_rich: bool
     monitors: MonitorList = MonitorList()
     """The distinct monitors that the agent could parse."""
-    entries: tuple[int | None, ...] = ()
+    monitor_indexes: tuple[int | None, ...] = ()
     """For each list entry, the index of its monitor; None if it is invalid (see ``problems``)."""
     ids: tuple[str, ...] = ()
     """The id of each entry; empty in the legacy format."""
@@ -523,13 +523,13 @@ def parse_monitors(body: bytes, *, is_rich: bool, interval_s: float = 1.0) -> Fe
     if the body is not a list.
     """
     index: dict[Monitor, int] = {}
-    names: list[tuple[str, ...]] = []
-    entries: list[int | None] = []
+    monitor_names: list[tuple[str, ...]] = []
+    monitor_indexes: list[int | None] = []
     ids: list[str] = []
     problems: list[str] = []
     ca_by_entry: dict[int, str] = {}
     raw_entries: Sequence[str | msgspec.Raw] = (
-        _decode_or_raise(_decode_objects, body, "monitor")
+        _decode_or_raise(_decode_raw_entries, body, "monitor")
         if is_rich
         else _decode_or_raise(_decode_urls, body, "monitor")
     )
@@ -540,57 +540,57 @@ def parse_monitors(body: bytes, *, is_rich: bool, interval_s: float = 1.0) -> Fe
             if isinstance(raw_entry, str):
                 monitor = Monitor.from_url(raw_entry, interval_s=interval_s)
             else:
-                item = _decode_or_raise(_decode_rich_monitor, raw_entry, "monitor")
-                name, lb_names = item.id, item.names
-                http = None
-                if item.http is not msgspec.UNSET:
-                    http = _from_wire_http(item.http, entry_number - 1, ca_by_entry)
-                monitor = _from_rich(item, http)
+                rich_monitor = _decode_or_raise(_decode_rich_monitor, raw_entry, "monitor")
+                name, lb_names = rich_monitor.id, rich_monitor.names
+                http_options = None
+                if rich_monitor.http is not msgspec.UNSET:
+                    http_options = _from_wire_http(rich_monitor.http, entry_number - 1, ca_by_entry)
+                monitor = _from_rich_monitor(rich_monitor, http_options)
         except (InvalidValue, SourceError) as error:
             problems.append(bounded_message(f"monitor {entry_number} is not checked: {error}"))
-            entries.append(None)
+            monitor_indexes.append(None)
         else:
-            entries.append(index.setdefault(monitor, len(index)))
-            if len(names) < len(index):
-                names.append(lb_names or ())
+            monitor_indexes.append(index.setdefault(monitor, len(index)))
+            if len(monitor_names) < len(index):
+                monitor_names.append(lb_names or ())
         ids.append(name)
-    slots = tuple(i for i in entries if i is not None)
-    monitors = MonitorList(tuple(index), slots, tuple(names) if any(names) else ())
+    slots = tuple(i for i in monitor_indexes if i is not None)
+    monitors = MonitorList(tuple(index), slots, tuple(monitor_names) if any(monitor_names) else ())
     return FetchedMonitorList(
-        is_rich, monitors, tuple(entries), tuple(ids) if is_rich else (), tuple(problems)
+        is_rich, monitors, tuple(monitor_indexes), tuple(ids) if is_rich else (), tuple(problems)
     )
 
 
-def _from_rich(item: RichMonitor, http: HttpOptions | None) -> Monitor:
-    url = item.url if http is None and not (item.script or item.role) else item.check
-    send, expect_text = item.script or ("", "")
-    user, password = item.login or ("", item.password or "")
+def _from_rich_monitor(wire: RichMonitor, options: HttpOptions | None) -> Monitor:
+    url = wire.url if options is None and not (wire.script or wire.role) else wire.check
+    send_text, expect_text = wire.script or ("", "")
+    user, password = wire.login or ("", wire.password or "")
     proxy_protocol: ProxyVersion = ""
-    if (connection := item.connection) is not msgspec.UNSET:
+    if (connection := wire.connection) is not msgspec.UNSET:
         url, proxy_protocol = connection.url, connection.proxy_protocol
         if connection.client_certificate:
-            http = replace(http or HttpOptions(), client_certificate=AGENT_CERTIFICATE)
+            options = replace(options or HttpOptions(), client_certificate=AGENT_CERTIFICATE)
     cname = None
-    if item.cname is not msgspec.UNSET:
-        url, cname = item.cname.url, CnameCheck(item.cname.name, item.cname.target)
+    if wire.cname is not msgspec.UNSET:
+        url, cname = wire.cname.url, CnameCheck(wire.cname.name, wire.cname.target)
     if url is msgspec.UNSET:
         raise InvalidValue("the entry has no URL")
     return Monitor.from_url(
         url,
-        interval_s=item.interval,
-        timeout_s=item.timeout,
-        host_header=item.host,
-        expect=item.expect,
-        rise=item.rise,
-        fall=item.fall,
-        hold=None if item.hold is msgspec.UNSET else item.hold,
-        http=http,
-        service=service_for_scheme(item.service or ""),  # an unknown service gets a plain TCP check
-        role=item.role or None,
+        interval_s=wire.interval,
+        timeout_s=wire.timeout,
+        host_header=wire.host,
+        expect=wire.expect,
+        rise=wire.rise,
+        fall=wire.fall,
+        hold=None if wire.hold is msgspec.UNSET else wire.hold,
+        http=options,
+        service=service_for_scheme(wire.service or ""),  # an unknown service gets a plain TCP check
+        role=wire.role or None,
         password=SourcedValue("", password) if password else None,
         user=user,
-        greeting_s=item.greeting or 0.0,
-        send=send,
+        greeting_s=wire.greeting or 0.0,
+        send=send_text,
         expect_text=expect_text,
         proxy_protocol=proxy_protocol,
         cname=cname,
@@ -635,7 +635,7 @@ def write_statuses(
                 origins,
                 unknown_messages,
             )
-            for slot, i in enumerate(monitor_list.entries)
+            for slot, i in enumerate(monitor_list.monitor_indexes)
             # The legacy format is positional, so no entry can be omitted.
             if not monitor_list.is_rich
             or (i is not None and (not is_complete or votes[i] != UNKNOWN or i in unknown_messages))
@@ -663,23 +663,23 @@ def _to_status(
 
     ``unknown_messages`` has the messages of inconclusive checks, by monitor index.
     """
-    ip, port, healthy, message = "", 0, False, ""
+    ip, port, is_healthy, message = "", 0, False, ""
     if i is not None and votes[i] != UNKNOWN:
         monitor = monitor_list.monitors.monitors[i]
-        ip, port, healthy = monitor.host, monitor.port, votes[i] == UP
+        ip, port, is_healthy = monitor.host, monitor.port, votes[i] == UP
         message = messages.get(i, "")[:message_length_max]
-        if healthy and not monitor_list.is_rich:
+        if is_healthy and not monitor_list.is_rich:
             message = "unknown" if monitor.protocol == "none" else "success"
     elif i is not None:
         message = unknown_messages.get(i, "")[:message_length_max]
     did_change = i in changed_indexes
     if monitor_list.is_rich:
-        expires = 0 if i is None else int(expiries.get(i, 0))
+        cert_expiry = 0 if i is None else int(expiries.get(i, 0))
         origin = "" if i is None else origins.get(i, "")
         return RichStatus(
-            monitor_list.ids[slot], ip, port, healthy, message, did_change, expires, origin
+            monitor_list.ids[slot], ip, port, is_healthy, message, did_change, cert_expiry, origin
         )
-    return LegacyStatus(ip, port, healthy, message, did_change)
+    return LegacyStatus(ip, port, is_healthy, message, did_change)
 
 
 def encode_recheck_ids(ids: Iterable[str]) -> bytes:
@@ -691,24 +691,24 @@ def decode_recheck_ids(body: bytes) -> list[str]:
     return _decode_or_raise(_decode_ids, body, "doubt")[:RECHECKS_MAX]
 
 
-def _decode_or_raise(decode: Callable[[bytes], Decoded], body: bytes, noun: str) -> Decoded:
+def _decode_or_raise(decode: Callable[[bytes], Decoded], body: bytes, entry_kind: str) -> Decoded:
     """Decode ``body``; on failure raise a `SourceError` that names the entry, counting from 1."""
     try:
         return decode(body)
     except RecursionError as error:
-        raise SourceError(f"the list of {noun} entries is nested too deep") from error
+        raise SourceError(f"the list of {entry_kind} entries is nested too deep") from error
     except UnicodeDecodeError as error:
         raise SourceError(f"invalid UTF-8 at byte {error.start} of a string") from error
     except msgspec.DecodeError as error:
-        match = _MSGSPEC_ERROR.fullmatch(str(error))
+        match = _MSGSPEC_ERROR_PATTERN.fullmatch(str(error))
         assert match is not None
         msg = match["what"].replace("`", "")
         if msg[1:2].islower():  # Lower-case the first letter, unless the first word is an acronym.
             msg = msg[0].lower() + msg[1:]
         if match["index"] is not None:
-            location = f"{noun} {int(match['index']) + 1}"
+            location = f"{entry_kind} {int(match['index']) + 1}"
             if match["key"]:
                 location += f", {match['key']}"
         else:
-            location = match["key"] or f"the list of {noun} entries"
+            location = match["key"] or f"the list of {entry_kind} entries"
         raise SourceError(bounded_message(f"{location}: {msg}")) from error

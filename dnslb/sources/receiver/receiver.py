@@ -28,14 +28,14 @@ from dnslb.net.clock import Clock
 from dnslb.net.http.messages import HttpError, Response, ServerRequest
 from dnslb.net.http.server import HttpServer
 from dnslb.net.http.server_connection import HttpLimits, HttpStats, RejectionReason
-from dnslb.net.listeners import PeerIdentity, bound_port, open_tcp
+from dnslb.net.listeners import PeerIdentity, bound_port, open_tcp_listeners
 from dnslb.net.tls import ReloadingContext, TlsFiles, TlsListener, server_context
 from dnslb.net.watchable import wait_first
 from dnslb.ports import Alerts, DeliverReport, Observable
 from dnslb.sources.log_throttle import RepeatFilter
 from dnslb.sources.receiver.codec import (
     BODY_BYTES_MAX,
-    FORCE_RECHECK,
+    FORCE_PREFIX,
     MONITORS_MEDIA_TYPE,
     REASONS_HEADER,
     RECHECK_HEADER,
@@ -123,15 +123,15 @@ class RecheckQueue:
     def __init__(self) -> None:
         self.poll_limiter = RequestRateLimiter(POSTS_PER_S, POSTS_BURST)
         self._requested_at: dict[str, float] = {}
-        self._reader: trio.Event | None = None
+        self._reader_event: trio.Event | None = None
 
-    def add(self, ids: Iterable[str], now_mono: float) -> None:
+    def add(self, monitor_ids: Iterable[str], now_mono: float) -> None:
         self._drop_expired(now_mono)
-        for id_ in ids:
+        for monitor_id in monitor_ids:
             if len(self._requested_at) < RECHECKS_MAX:
-                self._requested_at[id_] = now_mono
-        if self._reader is not None:
-            self._reader.set()
+                self._requested_at[monitor_id] = now_mono
+        if self._reader_event is not None:
+            self._reader_event.set()
 
     async def wait(self, close_event: trio.Event, clock: Clock) -> list[str]:
         """Wait up to `RECHECK_WAIT_S` for monitor ids to recheck, then remove and return them.
@@ -139,19 +139,19 @@ class RecheckQueue:
         If several long polls are waiting, only the newest receives the ids, because the connection
         of an older one may be gone.
         """
-        reader = self._reader = trio.Event()
+        reader_event = self._reader_event = trio.Event()
         self._drop_expired(clock.now().mono)
         if not self._requested_at:
             with trio.move_on_after(RECHECK_WAIT_S):
-                await wait_first(reader, close_event)
-        if self._reader is not reader:
+                await wait_first(reader_event, close_event)
+        if self._reader_event is not reader_event:
             return []
-        monitor_ids, self._requested_at, self._reader = list(self._requested_at), {}, None
+        monitor_ids, self._requested_at, self._reader_event = list(self._requested_at), {}, None
         return monitor_ids
 
     def _drop_expired(self, now_mono: float) -> None:
-        cutoff = now_mono - RECHECK_AGE_S_MAX
-        self._requested_at = {id_: t for id_, t in self._requested_at.items() if t >= cutoff}
+        cutoff_mono = now_mono - RECHECK_AGE_S_MAX
+        self._requested_at = {id_: t for id_, t in self._requested_at.items() if t >= cutoff_mono}
 
 
 class AgentPostHandler:
@@ -160,7 +160,7 @@ class AgentPostHandler:
     The newest POST is always delivered eventually, and never before an older one. Above the rate
     limit, POSTs wait and the newest replaces the others.
 
-    ``positions_trusted`` returns whether statuses may be matched by position, given the list that
+    ``can_trust_positions`` returns whether statuses may be matched by position, given the list that
     the agent last fetched from this process (None if it has not).
     """
 
@@ -170,7 +170,7 @@ class AgentPostHandler:
         deliver: DeliverReport,
         clock: Clock,
         counts: Counter[str],
-        positions_trusted: Callable[[WireMonitors | None], bool],
+        can_trust_positions: Callable[[WireMonitors | None], bool],
     ) -> None:
         self.agent = agent
         self.list_limiter = RequestRateLimiter(LIST_FETCHES_PER_S, LIST_FETCH_BURST)
@@ -183,12 +183,12 @@ class AgentPostHandler:
         self._deliver = deliver
         self._clock = clock
         self._counts = counts
-        self._positions_trusted = positions_trusted
+        self._can_trust_positions = can_trust_positions
         self._fifo_lock = trio.StrictFIFOLock()
         self._pending_post: _PendingPost | None = None
         self._matcher = StatusMatcher(counts)
 
-    async def add(
+    async def handle_post(
         self, post: Post, get_monitors: Callable[[], WireMonitors], nursery: trio.Nursery
     ) -> None:
         """Process a POST, and return once it or a newer one has been delivered.
@@ -200,7 +200,7 @@ class AgentPostHandler:
         pending_post = self._pending_post
         if pending_post is None:
             if self._post_limiter.take(post.arrival_time.mono):
-                await self._report(post, get_monitors)
+                await self._deliver_report(post, get_monitors)
                 return
             pending_post = self._pending_post = _PendingPost(post)
             nursery.start_soon(self._report_later, pending_post, get_monitors)
@@ -217,23 +217,23 @@ class AgentPostHandler:
         if pending_post.error is not None:
             raise SourceError(str(pending_post.error)) from pending_post.error
 
-    async def _report_later(self, entry: _PendingPost, wire: Callable[[], WireMonitors]) -> None:
+    async def _report_later(self, entry: _PendingPost, getter: Callable[[], WireMonitors]) -> None:
         await trio.sleep(self._post_limiter.reserve(self._clock.now().mono))
         self._pending_post = None
         try:
-            await self._report(entry.post, wire)
+            await self._deliver_report(entry.post, getter)
         except SourceError as error:
             entry.error = error
         finally:
             entry.done_event.set()
 
-    async def _report(self, post: Post, get_monitors: Callable[[], WireMonitors]) -> None:
+    async def _deliver_report(self, post: Post, get_monitors: Callable[[], WireMonitors]) -> None:
         async with self._fifo_lock:
             await self._deliver(self._to_report(post, get_monitors()))
 
     def _to_report(self, post: Post, wire: WireMonitors) -> Report:
-        trusted = post.is_rich or self._positions_trusted(self.fetched_list)
-        match = self._matcher.match(post.body, wire, is_rich=post.is_rich, trust_position=trusted)
+        can_trust = post.is_rich or self._can_trust_positions(self.fetched_list)
+        match = self._matcher.match(post.body, wire, is_rich=post.is_rich, trust_position=can_trust)
         return Report(
             agent=self.agent,
             monitors=wire.monitors,
@@ -263,13 +263,13 @@ LIST_PROPAGATION_S = 120.0
 four of their sync intervals.
 """
 
-Agents = Callable[[], Collection[str]]
+GetAgentNames = Callable[[], Collection[str]]
 
 
 class HealthdReceiver:
     """A `Source` that receives reports from remote agents over HTTPS with mutual TLS.
 
-    ``agents`` returns the configured agent names, and is called for each request.
+    ``get_agents`` returns the configured agent names, and is called for each request.
     """
 
     def __init__(
@@ -277,21 +277,21 @@ class HealthdReceiver:
         *,
         host: str,
         port: int,
-        files: TlsFiles,
-        agents: Agents,
+        tls_files: TlsFiles,
+        get_agents: GetAgentNames,
         clock: Clock,
         alerts: Alerts,
         limits: HttpLimits = HTTP_LIMITS,
     ) -> None:
         self._host = host
         self._port = port
-        self._files = files
-        self._agents = agents
+        self._tls_files = tls_files
+        self._get_agents = get_agents
         self._clock = clock
         self._repeat_filter = RepeatFilter()
         self._refused_agents = RefusedAgents(alerts, clock)
         self._listeners: Sequence[trio.SocketListener] = ()
-        self._tls: ReloadingContext | None = None
+        self._reloading_context: ReloadingContext | None = None
         self._counts: Counter[str] = Counter()
         self._handlers_by_agent: dict[str, AgentPostHandler] = {}
         self._wire_monitors = WireMonitors(MonitorList())
@@ -325,16 +325,16 @@ class HealthdReceiver:
 
     def recheck_if_up(self, monitors: Iterable[Monitor], seen_by: str) -> None:
         """Ask all agents except ``seen_by`` to recheck monitors that ``seen_by`` sees failing."""
-        ids, now = [monitor.id for monitor in monitors], self._clock.now()
+        monitor_ids, now = [monitor.id for monitor in monitors], self._clock.now()
         for name, handler in self._handlers_by_agent.items():
             if name != seen_by:
-                handler.rechecks.add(ids, now.mono)
+                handler.rechecks.add(monitor_ids, now.mono)
 
     def recheck(self, monitors: Iterable[Monitor]) -> None:
         """Ask all agents to check the given monitors immediately, regardless of their votes."""
-        ids, now = [FORCE_RECHECK + monitor.id for monitor in monitors], self._clock.now()
+        recheck_ids, now = [FORCE_PREFIX + monitor.id for monitor in monitors], self._clock.now()
         for handler in self._handlers_by_agent.values():
-            handler.rechecks.add(ids, now.mono)
+            handler.rechecks.add(recheck_ids, now.mono)
 
     async def open(self) -> None:
         """Load the certificates and open the listening sockets, unless that is done already.
@@ -343,8 +343,8 @@ class HealthdReceiver:
         """
         if self._listeners:
             return
-        self._tls = ReloadingContext(self._files, server_context)
-        self._listeners = await open_tcp(self._port, self._host)
+        self._reloading_context = ReloadingContext(self._tls_files, server_context)
+        self._listeners = await open_tcp_listeners(self._port, self._host)
 
     async def aclose(self) -> None:
         """Close the listening sockets. Must not be called while the server is running."""
@@ -363,24 +363,24 @@ class HealthdReceiver:
                 nursery.start_soon(self._follow_monitors, monitors, revision)
                 nursery.start_soon(self._refused_agents.run)
                 await self._server.serve(
-                    [TlsListener(listener, self._context) for listener in self._listeners]
+                    [TlsListener(listener, self._tls_context) for listener in self._listeners]
                 )
         finally:
             self._deliver = self._nursery = None
             with trio.move_on_after(1, shield=True):
                 await self.aclose()
 
-    def _context(self) -> ssl.SSLContext:
-        assert self._tls is not None
-        return self._tls.context()
+    def _tls_context(self) -> ssl.SSLContext:
+        assert self._reloading_context is not None
+        return self._reloading_context.context()
 
     # --------------------------------------------------------------------------- the monitor list
 
     async def _follow_monitors(self, monitors: Observable[MonitorList], revision: int) -> None:
         while True:
-            value = await monitors.wait_changed(revision)
+            monitor_list = await monitors.wait_changed(revision)
             revision = monitors.revision
-            await self._encode_monitor_list(value)
+            await self._encode_monitor_list(monitor_list)
 
     async def _encode_monitor_list(self, monitors: MonitorList) -> None:
         if self._encoded_at_mono is not None and monitors == self._wire_monitors.monitors:
@@ -389,7 +389,7 @@ class HealthdReceiver:
         wire_monitors = await trio.to_thread.run_sync(WireMonitors, monitors)
         self._wire_monitors, self._encoded_at_mono = wire_monitors, self._clock.now().mono
 
-    def _positions_trusted(self, fetched_list: WireMonitors | None) -> bool:
+    def _can_trust_positions(self, fetched_list: WireMonitors | None) -> bool:
         """Return whether an agent's legacy statuses may be matched to monitors by position.
 
         The agent must have the current list: either it fetched it here, or the list is old enough
@@ -410,7 +410,7 @@ class HealthdReceiver:
         if handler is None:
             assert self._deliver is not None
             handler = AgentPostHandler(
-                name, self._deliver, self._clock, self._counts, self._positions_trusted
+                name, self._deliver, self._clock, self._counts, self._can_trust_positions
             )
             self._handlers_by_agent[name] = handler
         if request.method == "GET":
@@ -432,9 +432,9 @@ class HealthdReceiver:
             raise self._refusal("no_name", 400, "Expected the header X-Agent-Name.")
         display_name = bounded_message(name)
         certificate = request.peer.certificate
-        names = certificate.names if certificate else frozenset()
-        if name not in names:
-            names_text = ", ".join(sorted(names)) or "nobody"
+        certificate_names = certificate.names if certificate else frozenset()
+        if name not in certificate_names:
+            names_text = ", ".join(sorted(certificate_names)) or "nobody"
             self._alert_refused(
                 name,
                 request.peer,
@@ -446,7 +446,7 @@ class HealthdReceiver:
             raise self._refusal(
                 "wrong_name", 403, f"The certificate is not for agent {_ascii(display_name)}."
             )
-        if certificate is not None and (reason := certificate.why_not_agent()) is not None:
+        if certificate is not None and (reason := certificate.agent_problem()) is not None:
             self._alert_refused(
                 name,
                 request.peer,
@@ -454,7 +454,7 @@ class HealthdReceiver:
                 f"issue an agent certificate (dnslb pki issue {display_name} --role agent)",
             )
             raise self._refusal("wrong_role", 403, "The certificate does not have the agent role.")
-        if name not in self._agents():
+        if name not in self._get_agents():
             self._handlers_by_agent.pop(name, None)
             self._alert_refused(
                 name,
@@ -486,8 +486,8 @@ class HealthdReceiver:
             # keep-alive, and nothing could fail over meanwhile.
             handler.must_request_report = False
             handler.rechecks.add([SEND_REPORT], self._clock.now().mono)
-        ids = await handler.rechecks.wait(request.closing, self._clock)
-        return Response(body=encode_recheck_ids(ids), content_type=RECHECK_MEDIA_TYPE)
+        recheck_ids = await handler.rechecks.wait(request.stop_event, self._clock)
+        return Response(body=encode_recheck_ids(recheck_ids), content_type=RECHECK_MEDIA_TYPE)
 
     def _serve_monitor_list(self, request: ServerRequest, handler: AgentPostHandler) -> Response:
         if not handler.list_limiter.take(self._clock.now().mono):
@@ -514,7 +514,7 @@ class HealthdReceiver:
         assert self._nursery is not None
         self._counts["posts"] += 1
         try:
-            await handler.add(post, lambda: self._wire_monitors, self._nursery)
+            await handler.handle_post(post, lambda: self._wire_monitors, self._nursery)
         except PostRateExceeded as error:
             retry_headers = (("retry-after", "1"),)
             raise self._refusal("too_fast", 429, str(error), retry_headers) from error
@@ -539,12 +539,12 @@ class HealthdReceiver:
         if self._repeat_filter.should_log(key, self._clock.now().mono):
             log.warning(message, *values)
 
-    def _alert_refused(self, name: str, peer: PeerIdentity, problem: str, step: str) -> None:
+    def _alert_refused(self, name: str, peer: PeerIdentity, problem: str, advice: str) -> None:
         """Raise an alert about a refused agent. ``problem`` describes what the peer did."""
-        severity: Severity = "warning" if name in self._agents() else "info"
+        severity: Severity = "warning" if name in self._get_agents() else "info"
         host = peer.address[0] if peer.address else "an unknown address"
         message = f"refused reports from {host}, which {problem}"
-        self._refused_agents.add(severity, bounded_message(name), peer.limit_key, message, step)
+        self._refused_agents.add(severity, bounded_message(name), peer.limit_key, message, advice)
 
     def _on_refused(self, kind: RejectionReason, peer: PeerIdentity, message: str) -> None:
         """Log a connection that the HTTP server rejected before reading a request."""

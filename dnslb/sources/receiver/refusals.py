@@ -25,7 +25,7 @@ NAMES_MAX = 100
 @dataclass(frozen=True, slots=True)
 class _Refusal:
     limit_key: Hashable
-    at_mono: float
+    refused_mono: float
 
 
 class RefusedAgents:
@@ -42,15 +42,15 @@ class RefusedAgents:
         self._refusals: dict[str, _Refusal] = {}
 
     def add(
-        self, severity: Severity, name: str, account: Hashable, message: str, step: str
+        self, severity: Severity, name: str, limit_key: Hashable, message: str, next_step: str
     ) -> None:
         if len(self._refusals) < NAMES_MAX or name in self._refusals:
-            self._refusals[name] = _Refusal(account, self._clock.now().mono)
-            self._alerts.put(severity, AGENT_REFUSED, name, message, step)
+            self._refusals[name] = _Refusal(limit_key, self._clock.now().mono)
+            self._alerts.put(severity, AGENT_REFUSED, name, message, next_step)
 
-    def record_accepted(self, name: str, account: Hashable) -> None:
+    def record_accepted(self, name: str, limit_key: Hashable) -> None:
         refusal = self._refusals.get(name)
-        if refusal is not None and refusal.limit_key == account:
+        if refusal is not None and refusal.limit_key == limit_key:
             self._clear(name)
 
     async def run(self) -> None:
@@ -58,7 +58,7 @@ class RefusedAgents:
         while True:
             await trio.sleep(POLL_S)
             cutoff = self._clock.now().mono - ALERT_S
-            for name in [one for one, entry in self._refusals.items() if entry.at_mono < cutoff]:
+            for name in [n for n, entry in self._refusals.items() if entry.refused_mono < cutoff]:
                 self._clear(name)
 
     def _clear(self, name: str) -> None:

@@ -26,7 +26,7 @@ from dnslbctl.console.forms.preview import (
     text_line,
     warning_line,
 )
-from dnslbctl.state.viewmodel import Key, ViewModel
+from dnslbctl.state.viewmodel import RowKey, ViewModel
 from dnslbctl.text.display_terms import describe_override
 from dnslbctl.text.output import Line, clock, sanitize
 
@@ -47,20 +47,20 @@ class ClearForm(PreviewedForm):
         return (command if self.lb is None else {**command, "lb": self.lb},)
 
 
-def clear_form(key: Key, override: messages.EndpointOverride, model: ViewModel) -> Form:
-    target = _describe_override(key, override, model)
+def clear_form(key: RowKey, override: messages.EndpointOverride, model: ViewModel) -> Form:
+    target_lines = _describe_override(key, override, model)
     if site := override.get("site"):
-        return ClearForm("Clear", target, (), "Clear", subject=f"site:{site}")
+        return ClearForm("Clear", target_lines, (), "Clear", subject=f"site:{site}")
     return ClearForm(
-        "Clear", target, (), "Clear", subject=override.get("subject", key[1]), lb=key[0]
+        "Clear", target_lines, (), "Clear", subject=override.get("subject", key[1]), lb=key[0]
     )
 
 
 def _describe_override(
-    key: Key, override: messages.EndpointOverride, model: ViewModel
+    key: RowKey, override: messages.EndpointOverride, model: ViewModel
 ) -> tuple[Line, Line]:
     reason = f": {sanitize(override['reason'])}"
-    summary: Line = [(sanitize(describe_override(override, model.at)), "held"), (reason, "")]
+    summary: Line = [(sanitize(describe_override(override, model.timestamp)), "held"), (reason, "")]
     if site := override.get("site"):
         return [(f"site {sanitize(site)}", "bold")], summary
     return [(sanitize(model.display_name(key)), "bold"), (f" of {sanitize(key[0])}", "")], summary
@@ -83,7 +83,7 @@ class ActiveDrainForm(Form):
 
     def evaluate(self, values: Mapping[str, str], model: ViewModel) -> FormEvaluation:
         if self.clearing_form is not None and values["act"] == "clear":
-            return replace(self.clearing_form.evaluate({}, model), unused=EXTENSION_FIELDS)
+            return replace(self.clearing_form.evaluate({}, model), hidden_names=EXTENSION_FIELDS)
         subject, lb = self.subject, self.lb
         reason, duration = values["reason"], parse_duration(values["for"])
         cli_line = format_command_line(
@@ -100,7 +100,7 @@ class ActiveDrainForm(Form):
         if (end := drain["expires_at"]) is None:
             effects.append(text_line("the current drain has no expiry"))
         else:
-            effects.append(text_line(f"the current drain expires at {clock(end, model.at)}"))
+            effects.append(text_line(f"the current drain expires at {clock(end, model.timestamp)}"))
             if duration.seconds is not None and model.now_s() + duration.seconds < from_time(end):
                 effects.append(
                     warning_line("this shortens the drain, because the new duration starts now")
@@ -121,16 +121,16 @@ def find_drain(model: ViewModel, subject: str, lb: str | None) -> messages.Stand
     return None
 
 
-def active_drain_form(key: Key, override: messages.EndpointOverride, model: ViewModel) -> Form:
+def active_drain_form(key: RowKey, override: messages.EndpointOverride, model: ViewModel) -> Form:
     """Build the form that clears or extends an endpoint's drain."""
     site = override.get("site")
     subject = f"site:{site}" if site else override.get("subject", key[1])
     drain = find_drain(model, subject, key[0]) or find_drain(model, subject, None)
-    ending = clear_form(key, override, model)
+    delegate = clear_form(key, override, model)
     # The drain's details arrive with the daemon's next event. Until then, the form can clear the
     # drain but not extend it.
     if drain is None:
-        return ending
+        return delegate
     choices = (("clear", "clear the drain"), ("drain", "extend the drain"))
     fields = (
         Field("act", "action", "clear", choices=choices),
@@ -138,5 +138,5 @@ def active_drain_form(key: Key, override: messages.EndpointOverride, model: View
         Field("reason", "reason", override["reason"]),
     )
     return ActiveDrainForm(
-        "Drained", ending.target, fields, subject=subject, lb=drain["lb"], clearing_form=ending
+        "Drained", delegate.target, fields, subject=subject, lb=drain["lb"], clearing_form=delegate
     )

@@ -52,7 +52,7 @@ class ApprovalForm(PreviewedForm):
         return FormEvaluation(format_command_line(kind, *ids), command_request(kind, ids))
 
 
-_CHOICES = (("drop", "drop: keep DNS as is"), ("approve", "approve: update DNS"))
+_ACTION_CHOICES = (("drop", "drop: keep DNS as is"), ("approve", "approve: update DNS"))
 
 
 def bulk_approval_form(summary: str, held_changes: Sequence[messages.Change]) -> ApprovalForm:
@@ -60,7 +60,7 @@ def bulk_approval_form(summary: str, held_changes: Sequence[messages.Change]) ->
     return ApprovalForm(
         f"Review {count(len(held_changes), 'held change')}",
         ([(sanitize(summary), "")],) if summary else (),
-        (Field("act", "action", "drop", choices=_CHOICES),),
+        (Field("act", "action", "drop", choices=_ACTION_CHOICES),),
         "Submit",
         is_risky=True,
         ids=tuple(change["id"] for change in held_changes),
@@ -71,14 +71,14 @@ def approval_form(change: messages.Change, model: ViewModel) -> ApprovalForm:
     """Build the form for one held change, with an option to include all others."""
     other_ids = [c["id"] for c in model.changes if c["state"] == "held" and c["id"] != change["id"]]
     ids = (change["id"], *other_ids[: CHANGE_IDS_MAX - 1])
-    reason: Line = [(sanitize(change["reason"]), "")]
-    target = [record_heading(change), *difference_lines(change), reason]
-    fields = [Field("act", "action", "drop", choices=_CHOICES)]
+    reason_line: Line = [(sanitize(change["reason"]), "")]
+    target_lines = [record_heading(change), *difference_lines(change), reason_line]
+    fields = [Field("act", "action", "drop", choices=_ACTION_CHOICES)]
     if len(ids) > 1:
         scopes = (("one", "this change"), ("all", f"all {len(ids)} held changes"))
         fields.insert(0, Field("which", "scope", "one", choices=scopes))
     return ApprovalForm(
-        "Review a held change", tuple(target), tuple(fields), "Submit", is_risky=True, ids=ids
+        "Review a held change", tuple(target_lines), tuple(fields), "Submit", is_risky=True, ids=ids
     )
 
 
@@ -109,8 +109,8 @@ class ReleaseForm(PreviewedForm):
 
 def release_form(name: str) -> ReleaseForm:
     choices = (("keep", "keep its records"), ("delete", "delete its records"))
-    target: tuple[Line, ...] = (
+    target_lines: tuple[Line, ...] = (
         [(sanitize(name), "bold"), (" is no longer configured; its records are still in DNS", "")],
     )
     fields = (Field("records", "records", "keep", choices=choices),)
-    return ReleaseForm("Release a name", target, fields, "Release", is_risky=True, name=name)
+    return ReleaseForm("Release a name", target_lines, fields, "Release", is_risky=True, name=name)

@@ -75,7 +75,7 @@ class FormEvaluation:
     """The reason why the command cannot be run at all."""
     needs_confirmation: bool = False
     """Whether the command is risky, so that the user must confirm it with "y"."""
-    unused: frozenset[str] = frozenset()
+    hidden_names: frozenset[str] = frozenset()
     """The fields to hide, because other values make them irrelevant."""
     target: tuple[Line, ...] = ()
     """The current state of the form's target; if empty, `Form.target` is shown."""

@@ -9,9 +9,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from dnslbctl.console.forms.base import Command, Field, FormEvaluation
-from dnslbctl.console.forms.overrides import DURATION, KINDS, REASON
+from dnslbctl.console.forms.overrides import DURATION, FORCE_CHOICES, REASON
 from dnslbctl.console.forms.preview import PreviewedForm, build_row_request
-from dnslbctl.state.viewmodel import Key, ViewModel
+from dnslbctl.state.viewmodel import RowKey, ViewModel
 from dnslbctl.text.output import Line, count
 
 
@@ -19,7 +19,7 @@ from dnslbctl.text.output import Line, count
 class BulkOverrideForm(PreviewedForm):
     """The form that applies one kind of override to several endpoints."""
 
-    keys: tuple[Key, ...] = ()
+    keys: tuple[RowKey, ...] = ()
     """The selected endpoints; some may be removed while the form is open."""
     kind: str = ""
     """The command to send, such as "drain".
@@ -30,14 +30,14 @@ class BulkOverrideForm(PreviewedForm):
     def preview_commands(self, values: Mapping[str, str]) -> Sequence[Command]:
         """Return one command per endpoint, grouped by load balancer like the daemon's preview."""
         kind = values.get("kind", self.kind)
-        names = [*dict.fromkeys(lb for lb, _ in self.keys)]
-        keys = sorted(self.keys, key=lambda key: names.index(key[0]))
+        lb_names = [*dict.fromkeys(lb for lb, _ in self.keys)]
+        keys = sorted(self.keys, key=lambda key: lb_names.index(key[0]))
         return [{"kind": kind, "subjects": [id_], "lb": lb} for lb, id_ in keys]
 
     def describe_target(self, model: ViewModel) -> tuple[Line, ...]:
-        lb_names = [lb for lb, id_ in self.keys if model.find((lb, id_)) is not None]
-        names = f" of {count(len({*lb_names}), 'name')}"
-        return ([(count(len(lb_names), "endpoint"), "bold"), (names, "")],)
+        lb_names = [lb for lb, id_ in self.keys if model.find_endpoint((lb, id_)) is not None]
+        names_text = f" of {count(len({*lb_names}), 'name')}"
+        return ([(count(len(lb_names), "endpoint"), "bold"), (names_text, "")],)
 
     def evaluate(self, values: Mapping[str, str], model: ViewModel) -> FormEvaluation:
         evaluation = super().evaluate(values, model)
@@ -51,11 +51,11 @@ class BulkOverrideForm(PreviewedForm):
             build_row_request(values, command, insist=command in forced) for command in commands
         ]
         suffix = f"\n# and the same for {len(requests) - 1} more" if len(requests) > 1 else ""
-        parts = tuple(part for part, _ in requests)
-        return FormEvaluation(requests[0][1] + suffix, parts[0].request, parts=parts)
+        row_requests = tuple(row_request for row_request, _ in requests)
+        return FormEvaluation(requests[0][1] + suffix, row_requests[0].request, parts=row_requests)
 
 
-def drain_form(keys: Sequence[Key]) -> BulkOverrideForm:
+def drain_form(keys: Sequence[RowKey]) -> BulkOverrideForm:
     fields = (REASON, DURATION)
     return BulkOverrideForm(
         *("Drain endpoints", (), fields, "Drain"),
@@ -66,9 +66,9 @@ def drain_form(keys: Sequence[Key]) -> BulkOverrideForm:
     )
 
 
-def force_form(keys: Sequence[Key]) -> BulkOverrideForm:
+def force_form(keys: Sequence[RowKey]) -> BulkOverrideForm:
     fields = (
-        Field("kind", "state", "force-down", choices=KINDS),
+        Field("kind", "state", "force-down", choices=FORCE_CHOICES),
         REASON,
         Field("for", "duration", "1h", "30m, 2h, 1d, forever"),
     )
@@ -80,5 +80,5 @@ def force_form(keys: Sequence[Key]) -> BulkOverrideForm:
     )
 
 
-def clear_form(keys: Sequence[Key]) -> BulkOverrideForm:
+def clear_form(keys: Sequence[RowKey]) -> BulkOverrideForm:
     return BulkOverrideForm("Clear overrides", (), (), "Clear", keys=tuple(keys), kind="clear")

@@ -22,11 +22,11 @@ from dnslbctl.console.forms.base import (
 )
 from dnslbctl.console.forms.preview import text_line, warning_line
 from dnslbctl.console.rows import LAG_WARNING_ENTRIES
-from dnslbctl.state.quorum import is_reachability_unknown, is_unreachable, quorum
+from dnslbctl.state.quorum import is_reachability_unknown, is_unreachable, quorum_size
 from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text.output import Line, sanitize
 
-TARGET = "/raft"
+RAFT_PATH = "/raft"
 PREVIOUS_INDEX = "previous_index"
 INDEX_DIGITS_MAX = 18
 _INDEX = Field(PREVIOUS_INDEX, "prev. index", "0", "0 skips the index check", skips_focus=True)
@@ -34,10 +34,10 @@ NOT_RAFT_MESSAGE = "membership commands need Raft; this instance uses election =
 
 
 def raft_request(command: str, *arguments: str) -> FormRequest:
-    return FormRequest(TARGET, {"command": command, "arguments": [*arguments]})
+    return FormRequest(RAFT_PATH, {"command": command, "arguments": [*arguments]})
 
 
-_OUTCOMES = {
+_OUTCOME_TEMPLATES = {
     "add_voter": "{id} is now a voter",
     "add_nonvoter": "{id} is now a non-voter",
     "demote_voter": "{id} was demoted to non-voter",
@@ -46,14 +46,14 @@ _OUTCOMES = {
 }
 
 
-def describe_outcome(body: Mapping[str, object], values: Mapping[str, object]) -> str:
+def describe_outcome(body: Mapping[str, object], result: Mapping[str, object]) -> str:
     """Describe the result of a successful Raft command in one sentence."""
     command, arguments = str(body["command"]), body["arguments"]
-    if "term" in values:
-        return f"{values['id']} is now the leader (term {values['term']})"
+    if "term" in result:
+        return f"{result['id']} is now the leader (term {result['term']})"
     id_ = arguments[0] if isinstance(arguments, list) and arguments else ""
-    sentence = _OUTCOMES[command].format(id=id_)
-    return f"{sentence} (configuration index {values['index']})" if "index" in values else sentence
+    message = _OUTCOME_TEMPLATES[command].format(id=id_)
+    return f"{message} (configuration index {result['index']})" if "index" in result else message
 
 
 def explain_no_leader(model: ViewModel) -> str:
@@ -65,38 +65,38 @@ def explain_no_leader(model: ViewModel) -> str:
         return (
             f"{sanitize(status['instance_id'])} is not in a cluster; open the console on a member"
         )
-    down = [sanitize(m["id"]) for m in voters if is_unreachable(m) or is_reachability_unknown(m)]
-    deficit = quorum(len(voters)) - (len(voters) - len(down))
+    ids = [sanitize(m["id"]) for m in voters if is_unreachable(m) or is_reachability_unknown(m)]
+    deficit = quorum_size(len(voters)) - (len(voters) - len(ids))
     if deficit <= 0:
         return "there is no leader; an election usually completes within seconds"
-    to_start = "them" if deficit == len(down) else f"{'one' if deficit == 1 else deficit} of them"
+    to_start = "them" if deficit == len(ids) else f"{'one' if deficit == 1 else deficit} of them"
     return (
-        f"there is no leader: {' and '.join(down)} {'is' if len(down) == 1 else 'are'} "
+        f"there is no leader: {' and '.join(ids)} {'is' if len(ids) == 1 else 'are'} "
         f"unreachable from here. Start {to_start}. If dnslb is already running there, open the "
         "console on that host"
     )
 
 
 def _describe_quorum_change(
-    old_voters: Sequence[messages.Member], down_after: int, count_after: int
+    old_voters: Sequence[messages.Member], new_down_count: int, new_count: int
 ) -> list[Line]:
     """Describe the quorum and the failure tolerance before and after a membership change."""
     n, down = len(old_voters), sum(map(is_unreachable, old_voters))
-    q, quorum_after = quorum(n), quorum(count_after) if count_after else 0
-    up_after = count_after - down_after
-    condition = " once it has joined" if count_after > n else ""
+    q, quorum_after = quorum_size(n), quorum_size(new_count) if new_count else 0
+    up_after = new_count - new_down_count
+    condition = " once it has joined" if new_count > n else ""
     tolerance = up_after - quorum_after
     effect = (
         f"failure tolerance {max(n - down - q, 0)} → {tolerance}" if tolerance >= 0 else "no quorum"
     )
     lines = [
-        text_line(f"voters {n} → {count_after}, quorum {q} → {quorum_after}"),
-        text_line(f"{effect} ({up_after} of {count_after} voters up{condition})"),
+        text_line(f"voters {n} → {new_count}, quorum {q} → {quorum_after}"),
+        text_line(f"{effect} ({up_after} of {new_count} voters up{condition})"),
     ]
-    if count_after and count_after % 2 == 0:
+    if new_count and new_count % 2 == 0:
         lines.append(
             warning_line(
-                f"{count_after} voters have the same failure tolerance as {count_after - 1}; "
+                f"{new_count} voters have the same failure tolerance as {new_count - 1}; "
                 "use an odd number"
             )
         )
@@ -133,18 +133,18 @@ class AddMemberForm(Form):
         if not id_ or not _is_address(address):
             input_error = "enter the member's id and its Raft address (HOST:PORT)"
         member = model.member(id_)
-        owner = next((m for m in model.members if m["address"] == address), None)
-        if owner is not None and owner["id"] != id_:
-            blocker = f"{sanitize(address)} is already used by {sanitize(owner['id'])}"
+        address_owner = next((m for m in model.members if m["address"] == address), None)
+        if address_owner is not None and address_owner["id"] != id_:
+            blocker = f"{sanitize(address)} is already used by {sanitize(address_owner['id'])}"
             return FormEvaluation(cli_line, request, (), input_error, blocker)
-        effects = self._consequences(id_, address, member, model)
+        effects = self._describe_effects(id_, address, member, model)
         return FormEvaluation(cli_line, request, (*effects, index_note), input_error)
 
-    def _consequences(
+    def _describe_effects(
         self, id_: str, address: str, member: messages.Member | None, model: ViewModel
     ) -> list[Line]:
         voters = model.voters()
-        votes = member is not None and member["suffrage"] == "voter"
+        is_voter = member is not None and member["suffrage"] == "voter"
         if member is not None and member["address"] != address:
             return [
                 warning_line(
@@ -152,10 +152,10 @@ class AddMemberForm(Form):
                     "this command changes its address"
                 )
             ]
-        if member is not None and (votes == (self.command == "add_voter")):
+        if member is not None and (is_voter == (self.command == "add_voter")):
             return [text_line("it already has this role; nothing changes")]
         if self.command == "add_nonvoter":
-            if votes:
+            if is_voter:
                 return [
                     warning_line("it is already a voter; use demote-voter to make it a non-voter")
                 ]
@@ -185,11 +185,11 @@ def add_member_form(model: ViewModel, command: str) -> AddMemberForm:
         Field("address", "address", suggestion["address"] if suggestion else "", "10.20.4.5:3648"),
         _INDEX,
     )
-    target: tuple[Line, ...] = (
+    target_lines: tuple[Line, ...] = (
         text_line("start the new member first, without --raft-bootstrap", "dim"),
     )
-    button = "Add voter" if command == "add_voter" else "Add non-voter"
-    return AddMemberForm(button, target, fields, button, command=command)
+    submit_label = "Add voter" if command == "add_voter" else "Add non-voter"
+    return AddMemberForm(submit_label, target_lines, fields, submit_label, command=command)
 
 
 @dataclass(frozen=True)
@@ -211,13 +211,13 @@ class DemoteOrRemoveForm(Form):
         effects: list[Line] = []
         blocker = ""
         if member["suffrage"] == "voter":
-            rest = [m for m in model.voters() if m["id"] != self.id]
-            down = sum(map(is_unreachable, rest))
-            if not rest:
+            voters = [m for m in model.voters() if m["id"] != self.id]
+            n_down = sum(map(is_unreachable, voters))
+            if not voters:
                 blocker = "it is the last voter, so no leader could be elected"
-            elif len(rest) - down < quorum(len(rest)):
-                blocker = f"no quorum would remain: {down} of {len(rest)} other voters are down"
-            effects = _describe_quorum_change(model.voters(), down, len(rest))
+            elif len(voters) - n_down < quorum_size(len(voters)):
+                blocker = f"no quorum would remain: {n_down} of {len(voters)} other voters are down"
+            effects = _describe_quorum_change(model.voters(), n_down, len(voters))
         elif self.command == "demote_voter":
             blocker = f"{sanitize(self.id)} is not a voter"
         if member["role"] == "leader":
@@ -235,16 +235,16 @@ class DemoteOrRemoveForm(Form):
 
 def demote_or_remove_form(member: messages.Member, command: str) -> DemoteOrRemoveForm:
     title = "Demote a voter" if command == "demote_voter" else "Remove a member"
-    target: tuple[Line, ...] = (
+    target_lines: tuple[Line, ...] = (
         [
             (sanitize(member["id"]), "bold"),
             (f"  {member['suffrage']}, {member['role']}, {sanitize(member['address'])}", "dim"),
         ],
     )
-    button = "Demote" if command == "demote_voter" else "Remove"
+    submit_label = "Demote" if command == "demote_voter" else "Remove"
     fields = (_INDEX,)
     return DemoteOrRemoveForm(
-        title, target, fields, button, is_risky=True, command=command, id=member["id"]
+        title, target_lines, fields, submit_label, is_risky=True, command=command, id=member["id"]
     )
 
 
@@ -255,16 +255,16 @@ class LeadershipTransferForm(Form):
         args = ["leadership_transfer_to_server", target, member["address"] if member else "ADDRESS"]
         cli_line, request = format_command_line("raft", *args), raft_request(*args)
         leader = model.status["leader"]
-        current = sanitize(leader["id"]) if leader else "the leader"
+        old_id = sanitize(leader["id"]) if leader else "the leader"
         if leader and leader["id"] == target:
             return FormEvaluation(
-                cli_line, request, blocker=f"{current} is already the leader; choose another voter"
+                cli_line, request, blocker=f"{old_id} is already the leader; choose another voter"
             )
         if member is None:
             blocker = f"{sanitize(target)} cannot become leader: it is not a reachable voter"
             return FormEvaluation(cli_line, request, blocker=blocker)
         effects = [
-            text_line(f"{current} steps down, and {sanitize(target)} becomes the leader"),
+            text_line(f"{old_id} steps down, and {sanitize(target)} becomes the leader"),
             text_line("DNS updates pause for a second or two; records are unchanged"),
         ]
         if (member["lag"] or 0) >= LAG_WARNING_ENTRIES:
@@ -278,7 +278,7 @@ class LeadershipTransferForm(Form):
                     f"{sanitize(model.status['version'])}"
                 )
             )
-        digests = {m["config_digest"] for m in model.members if m["id"] in (target, current)}
+        digests = {m["config_digest"] for m in model.members if m["id"] in (target, old_id)}
         if len(digests) > 1:
             effects.append(
                 warning_line("its configuration differs; resulting DNS changes will need approval")
@@ -313,12 +313,12 @@ class SnapshotForm(Form):
     needs_leader = False
 
     def evaluate(self, values: Mapping[str, str], model: ViewModel) -> FormEvaluation:
-        effects = text_line(
+        effect_line = text_line(
             f"{sanitize(model.status['instance_id'])} writes a snapshot of its state and "
             "compacts its Raft log"
         )
         return FormEvaluation(
-            format_command_line("raft", "snapshot"), raft_request("snapshot"), (effects,)
+            format_command_line("raft", "snapshot"), raft_request("snapshot"), (effect_line,)
         )
 
 

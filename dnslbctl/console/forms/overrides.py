@@ -23,13 +23,13 @@ from dnslbctl.console.forms.preview import (
     warning_line,
 )
 from dnslbctl.pages.changes import summarize_address_diff
-from dnslbctl.state.viewmodel import EndpointRow, Key, ViewModel
+from dnslbctl.state.viewmodel import EndpointRow, RowKey, ViewModel
 from dnslbctl.text.display_terms import describe_override
 from dnslbctl.text.output import Line, count, format_expiry, sanitize
 
 REASON = Field("reason", "reason", hint="INC-1234 disk swap")
 DURATION = Field("for", "duration", "2h", "30m, 2h, 1d, forever")
-KINDS = (("force-down", "down: treat as failed"), ("force-up", "up: treat as healthy"))
+FORCE_CHOICES = (("force-down", "down: treat as failed"), ("force-up", "up: treat as healthy"))
 _LIST_ITEMS_MAX = 5
 
 
@@ -37,24 +37,24 @@ _LIST_ITEMS_MAX = 5
 class EndpointForm(PreviewedForm):
     """The base of forms for a single endpoint, which may be removed while the form is open."""
 
-    key: Key = ("", "")
+    key: RowKey = ("", "")
 
     def describe_target(self, model: ViewModel) -> tuple[Line, ...]:
         """Describe the endpoint's current state, and any override that this one would replace."""
         lb, name = self.key[0], model.display_name(self.key)
-        if (row := model.find(self.key)) is None:
+        if (row := model.find_endpoint(self.key)) is None:
             return ()
         tone = {"up": "ok", "down": "bad"}.get(row.state, "warn")
-        state: Line = [
+        state_line: Line = [
             (sanitize(name), "bold"),
             (f" of {sanitize(lb)}, now ", ""),
             (row.state, tone),
             (f", {model.dns_state(lb, row)}", ""),
         ]
         if row.override is None:
-            return (state,)
-        summary = sanitize(describe_override(row.override, model.at))
-        return state, [("replaces the override: ", ""), (summary, "held")]
+            return (state_line,)
+        summary = sanitize(describe_override(row.override, model.timestamp))
+        return state_line, [("replaces the override: ", ""), (summary, "held")]
 
 
 @dataclass(frozen=True)
@@ -71,7 +71,7 @@ class DrainForm(EndpointForm):
         return ({"kind": "drain", "subjects": [id_], "lb": lb},)
 
 
-def drain_form(key: Key, row: EndpointRow) -> DrainForm:
+def drain_form(key: RowKey, row: EndpointRow) -> DrainForm:
     fields: tuple[Field, ...] = (REASON, DURATION)
     if row.site:
         scopes = (("endpoint", "this endpoint"), ("site", f"all of site {sanitize(row.site)}"))
@@ -103,10 +103,10 @@ class ForceForm(EndpointForm):
         return ({"kind": values["kind"], "subjects": [id_], "lb": lb},)
 
 
-def force_form(key: Key, row: EndpointRow) -> ForceForm:
+def force_form(key: RowKey, row: EndpointRow) -> ForceForm:
     default_kind = "force-down" if row.state == "up" else "force-up"
     fields = (
-        Field("kind", "state", default_kind, choices=KINDS),
+        Field("kind", "state", default_kind, choices=FORCE_CHOICES),
         REASON,
         Field("for", "duration", "1h", "30m, 2h, 1d, forever"),
     )
@@ -176,18 +176,18 @@ def _describe_pending_changes(model: ViewModel) -> list[Line]:
 
 def resume_form(model: ViewModel) -> ResumeForm:
     pauses = model.status["pauses"]
-    target: list[Line] = []
+    target_lines: list[Line] = []
     for p in pauses[:_LIST_ITEMS_MAX]:
-        expiry = format_expiry(p["expires_at"], model.at)
+        expiry = format_expiry(p["expires_at"], model.timestamp)
         scope = sanitize(p["scope"]) or "everything"
-        target.append(
+        target_lines.append(
             [(scope, "held"), (f" by {sanitize(p['by'])}, {expiry}: {sanitize(p['reason'])}", "")]
         )
     choices = tuple((p["scope"], p["scope"] or "everything") for p in pauses)
     fields = (Field("scope", "scope", "*", choices=(("*", "all pauses"), *choices)),)
     if len(pauses) == 1:
         fields = (Field("scope", "scope", choices[0][0], choices=choices),)
-    return ResumeForm("Resume DNS updates", tuple(target), fields, "Resume")
+    return ResumeForm("Resume DNS updates", tuple(target_lines), fields, "Resume")
 
 
 class SyncForm(Form):

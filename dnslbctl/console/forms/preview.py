@@ -56,7 +56,7 @@ def describe_expiry(duration: OverrideDuration, model: ViewModel, on_expiry: str
     if duration.seconds is None:
         return [warning_line("no expiry: an alert fires if it is still active after an hour")]
     expires_at = to_time(model.now_s() + duration.seconds)
-    return [text_line(f"{on_expiry} at {clock(expires_at, model.at)}")]
+    return [text_line(f"{on_expiry} at {clock(expires_at, model.timestamp)}")]
 
 
 def preview_cache_key(commands: Sequence[Command]) -> bytes:
@@ -106,15 +106,15 @@ class PreviewedForm(Form):
         if preview is None:
             draft = self.build_request(values, commands, ())
             return replace(draft, input_error=_LOADING_PREVIEW, target=self.describe_target(model))
-        done = [command for i, command in enumerate(commands) if i not in preview["left_out"]]
+        cmds = [command for i, command in enumerate(commands) if i not in preview["left_out"]]
         effects, input_error = [*map(_effect_line, preview["effects"])], ""
         if "for" in values:
             duration = parse_duration(values["for"])
             input_error = duration.error or ("" if values["reason"] else REASON_REQUIRED)
-            effects += describe_expiry(duration, model, self.on_expiry) if done else []
+            effects += describe_expiry(duration, model, self.on_expiry) if cmds else []
         blocker = sanitize(preview["forbids"] or "")
         return replace(
-            self.build_request(values, done or commands, [commands[i] for i in preview["insist"]]),
+            self.build_request(values, cmds or commands, [commands[i] for i in preview["insist"]]),
             effects=tuple(effects),
             input_error=input_error,
             blocker=blocker,
@@ -127,8 +127,8 @@ class PreviewedForm(Form):
     ) -> FormEvaluation:
         """Build the request to send, and the equivalent command line."""
         (command,) = commands
-        part, cli_line = build_row_request(values, command, insist=command in forced)
-        return FormEvaluation(cli_line, part.request)
+        row_request, cli_line = build_row_request(values, command, insist=command in forced)
+        return FormEvaluation(cli_line, row_request.request)
 
 
 def build_row_request(

@@ -33,32 +33,32 @@ async def send(client: DaemonConnection, evaluation: FormEvaluation) -> Sequence
     this raises `Unreached`. If it has several, a lost reply is reported as a failed outcome.
     """
     if not evaluation.parts:
-        message = await _send(client, evaluation.request, evaluation.wait_s)
-        return [Outcome(sentence) for sentence in message]
+        reply_texts = await _send(client, evaluation.request, evaluation.wait_s)
+        return [Outcome(text) for text in reply_texts]
     slots = asyncio.Semaphore(PARALLEL_REQUESTS_MAX)
 
-    async def send_part(part: RowRequest) -> Outcome | Failed:
+    async def send_row_request(row_request: RowRequest) -> Outcome | Failed:
         async with slots:
             try:
-                message = await _send(client, part.request, evaluation.wait_s)
+                reply_texts = await _send(client, row_request.request, evaluation.wait_s)
             except Failed as error:
                 return error
-        return Outcome("; ".join(message), row_key=part.row_key)
+        return Outcome("; ".join(reply_texts), row_key=row_request.row_key)
 
-    results = await asyncio.gather(*map(send_part, evaluation.parts))
+    results = await asyncio.gather(*map(send_row_request, evaluation.parts))
     failures = [result for result in results if isinstance(result, Failed)]
     if len(failures) == len(results) and not any(isinstance(err, Unreached) for err in failures):
         raise Refused("\n".join(dict.fromkeys(map(str, failures))))
     return [
-        Outcome(f"{part.name}: {result}", is_success=False, row_key=part.row_key)
+        Outcome(f"{row_request.name}: {result}", is_success=False, row_key=row_request.row_key)
         if isinstance(result, Failed)
         else result
-        for part, result in zip(evaluation.parts, results, strict=True)
+        for row_request, result in zip(evaluation.parts, results, strict=True)
     ]
 
 
 async def _send(client: DaemonConnection, request: FormRequest, wait_s: float) -> Sequence[str]:
     reply = await client.post(request.target, request.body, wait_s=wait_s)
-    if request.target == membership.TARGET:
+    if request.target == membership.RAFT_PATH:
         return [membership.describe_outcome(request.body, reply.value["values"])]
     return list(reply.value.get("sentences") or ["done"])

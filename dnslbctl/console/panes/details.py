@@ -11,13 +11,13 @@ from types import MappingProxyType
 
 from dnslb.api import messages
 from dnslbctl.console.rows import CHANGES, REPAIR, RowFormatter
-from dnslbctl.pages.alerts import OUTAGE, alert_lines
+from dnslbctl.pages.alerts import OUTAGE_KIND, alert_lines
 from dnslbctl.pages.changes import change_lines
 from dnslbctl.pages.endpoints import endpoint_lines
 from dnslbctl.pages.events import event_lines
 from dnslbctl.pages.members import cluster_line, member_lines
 from dnslbctl.pages.why import balancer_lines
-from dnslbctl.state.viewmodel import Key
+from dnslbctl.state.viewmodel import RowKey
 from dnslbctl.text.output import Line, sanitize
 
 Votes = Mapping[str, messages.AgentVote]
@@ -30,16 +30,16 @@ def alert_details(
 ) -> list[Line]:
     if (alert := formatter.find_alert(key)) is None:
         return []
-    key_hint = ("enter", "to list the failed endpoints") if alert["kind"] == OUTAGE else None
-    if step := formatter.action_label(alert):
-        key_hint = ("x", f"to {step.lower()} it")
-        if step == REPAIR:
+    key_hint = ("enter", "to list the failed endpoints") if alert["kind"] == OUTAGE_KIND else None
+    if action_label := formatter.action_label(alert):
+        key_hint = ("x", f"to {action_label.lower()} it")
+        if action_label == REPAIR:
             key_hint = ("x", "for troubleshooting commands")
-    message: list[Line] = [[(sanitize(alert["sentence"]), "")]] if with_message else []
-    return alert_lines(alert, formatter.subject_of(alert), formatter, key_hint, message)
+    message_lines: list[Line] = [[(sanitize(alert["sentence"]), "")]] if with_message else []
+    return alert_lines(alert, formatter.subject_of(alert), formatter, key_hint, message_lines)
 
 
-def endpoint_details(formatter: RowFormatter, key: Key | str, votes: Votes) -> list[Line]:
+def endpoint_details(formatter: RowFormatter, key: RowKey | str, votes: Votes) -> list[Line]:
     """Return the details of an endpoint, or of a load balancer if `key` is a name.
 
     `votes` holds each agent's detailed vote, and is empty until those have been fetched.
@@ -49,7 +49,7 @@ def endpoint_details(formatter: RowFormatter, key: Key | str, votes: Votes) -> l
         if (balancer := model.lbs.get(key)) is None:
             return []
         return balancer_lines(balancer, model.recent_failover_times_s(key), formatter)
-    row = model.find(key)
+    row = model.find_endpoint(key)
     if row is None:
         return []
     name, dns_state = model.display_name(key), model.dns_state(key[0], row)

@@ -48,34 +48,34 @@ def header_fields(formatter: RowFormatter, width: int) -> list[Span]:
         return []
     status = formatter.model.status
     leader = status["leader"]
-    parts: list[tuple[int, list[Span]]] = []
+    ranked_fields: list[tuple[int, list[Span]]] = []
     if status["election"] == "singleton":
-        parts.append((4, [("singleton", "dim")]))
+        ranked_fields.append((4, [("singleton", "dim")]))
     elif leader is None:
-        parts.append((0, [("no leader", "bad")]))
+        ranked_fields.append((0, [("no leader", "bad")]))
     else:
-        parts.append((0, [("leader ", "dim"), (sanitize(leader["id"]), "bold")]))
+        ranked_fields.append((0, [("leader ", "dim"), (sanitize(leader["id"]), "bold")]))
         if leader["id"] == status["instance_id"]:
-            parts.append((1, [(" (here)", "dim")]))
+            ranked_fields.append((1, [(" (here)", "dim")]))
     if status["election"] == "raft" and formatter.model.voters():
-        parts += _voters(formatter)
+        ranked_fields += _voter_fields(formatter)
     if status["term"] is not None and status["election"] != "singleton":
-        parts.append((3, [("term ", "dim"), (str(status["term"]), "")]))
+        ranked_fields.append((3, [("term ", "dim"), (str(status["term"]), "")]))
     if status["dry_run"]:
-        parts.append((0, [("DRY RUN", "held")]))
+        ranked_fields.append((0, [("DRY RUN", "held")]))
     if status["provider"] is None:
-        parts.append((2, [("no provider", "warn")]))
+        ranked_fields.append((2, [("no provider", "warn")]))
     else:
         if not status["fenced"]:
-            parts.append((1, [("unfenced", "warn")]))
-        parts.append((5, [(f"provider {sanitize(status['provider'])}", "dim")]))
-    parts.append((5, [(f"version {sanitize(status['version'])}", "dim")]))
-    parts.append((6, [(f"uptime {short_duration(_uptime_s(formatter))}", "dim")]))
-    while parts and _width(parts) > width:
-        parts.remove(max(parts, key=lambda part: part[0]))
+            ranked_fields.append((1, [("unfenced", "warn")]))
+        ranked_fields.append((5, [(f"provider {sanitize(status['provider'])}", "dim")]))
+    ranked_fields.append((5, [(f"version {sanitize(status['version'])}", "dim")]))
+    ranked_fields.append((6, [(f"uptime {short_duration(_uptime_s(formatter))}", "dim")]))
+    while ranked_fields and _total_width(ranked_fields) > width:
+        ranked_fields.remove(max(ranked_fields, key=lambda field: field[0]))
     spans: list[Span] = []
-    for _, part in parts:
-        spans += [*([] if _is_continuation(part) else [("  ", "")]), *part]
+    for _, field_spans in ranked_fields:
+        spans += [*([] if _is_continuation(field_spans) else [("  ", "")]), *field_spans]
     return spans
 
 
@@ -85,19 +85,19 @@ def _uptime_s(formatter: RowFormatter) -> float:
     return float(status["uptime_seconds"] + max(formatter.now_s - from_time(status["at"]), 0.0))
 
 
-def _is_continuation(part: Sequence[Span]) -> bool:
+def _is_continuation(field_spans: Sequence[Span]) -> bool:
     """Return whether a header field continues the previous one, and so needs no separator."""
-    return part[0][0].startswith((",", " ("))
+    return field_spans[0][0].startswith((",", " ("))
 
 
-def _width(parts: Sequence[tuple[int, list[Span]]]) -> int:
+def _total_width(ranked_fields: Sequence[tuple[int, list[Span]]]) -> int:
     return sum(
-        2 * (not _is_continuation(part)) + sum(display_width(text) for text, _ in part)
-        for _, part in parts
+        2 * (not _is_continuation(spans)) + sum(display_width(text) for text, _ in spans)
+        for _, spans in ranked_fields
     )
 
 
-def _voters(formatter: RowFormatter) -> list[tuple[int, list[Span]]]:
+def _voter_fields(formatter: RowFormatter) -> list[tuple[int, list[Span]]]:
     voters = formatter.model.voters()
     down_count = sum(map(is_unreachable, voters))
     unknown_count = sum(map(is_reachability_unknown, voters))
@@ -133,13 +133,13 @@ def tab_counts(formatter: RowFormatter) -> dict[str, tuple[str, Span]]:
     model, status = formatter.model, formatter.model.status
     urgent_count = sum(alert["severity"] != "info" for alert in root_cause_alerts(status))
     worst_tone = "bad" if any(r["severity"] == "critical" for r in status["attention"]) else "warn"
-    endpoints = status["endpoints"]
-    up_count, total = endpoints["living"], endpoints["total"]
+    endpoint_counts = status["endpoints"]
+    up_count, total = endpoint_counts["living"], endpoint_counts["total"]
     up_text = "unknown" if is_health_unknown(status) else f"{up_count:,}/{total:,}"
     down_count = sum(map(is_unreachable, model.members))
-    held, rejected = held_and_rejected_counts(status)
-    failed = sum(change["state"] == "failed" for change in model.changes)
-    counts = ((held, "held", "held"), (failed, "failed", "bad"), (rejected, "rejected", "dim"))
+    n_held, n_rejected = held_and_rejected_counts(status)
+    n_fails = sum(change["state"] == "failed" for change in model.changes)
+    counts = ((n_held, "held", "held"), (n_fails, "failed", "bad"), (n_rejected, "rejected", "dim"))
     changes_badge = next(((f"{n} {state}", tone) for n, state, tone in counts if n), ("", "bad"))
     return {
         "now": ("", (str(urgent_count) if urgent_count else "", worst_tone)),
@@ -150,10 +150,10 @@ def tab_counts(formatter: RowFormatter) -> dict[str, tuple[str, Span]]:
     }
 
 
-def banner(rows: RowFormatter, disconnection: Disconnection | None) -> Span | None:
+def banner(fmt: RowFormatter, disconnection: Disconnection | None) -> Span | None:
     """Return the banner for conditions that must not be missed, with client impact first."""
-    condition_banner = _condition_banner(rows, disconnection)
-    if disconnection is not None or not (impact := client_impact_banner(rows.model.status, rows)):
+    condition_banner = _condition_banner(fmt, disconnection)
+    if disconnection is not None or not (impact := client_impact_banner(fmt.model.status, fmt)):
         return condition_banner
     return f"{impact} {condition_banner[0]}" if condition_banner else impact, "bad"
 
@@ -179,11 +179,11 @@ def _condition_banner(formatter: RowFormatter, disconnection: Disconnection | No
         return "DRY RUN: this instance does not write to DNS.", "warn"
     if status["role"] == "waiting":
         alert = next((a for a in status["attention"] if a["kind"] == Kind.RAFT_WAITING), None)
-        step = f" {alert['next'][:1].upper()}{alert['next'][1:]}" if alert is not None else ""
+        next_step = f" {alert['next'][:1].upper()}{alert['next'][1:]}" if alert is not None else ""
         return (
             (
                 f"{sanitize(status['instance_id'])} is waiting to be added to a "
-                f"cluster.{sanitize(step)}"
+                f"cluster.{sanitize(next_step)}"
             ),
             "warn",
         )
@@ -195,7 +195,7 @@ def _condition_banner(formatter: RowFormatter, disconnection: Disconnection | No
     if status["pauses"]:
         pause = status["pauses"][0]
         scope = sanitize(pause["scope"]) or "ALL DNS UPDATES"
-        expiry = format_expiry(pause["expires_at"], formatter.model.at)
+        expiry = format_expiry(pause["expires_at"], formatter.model.timestamp)
         overflow_note = and_more(len(status["pauses"]) - 1, " (", ")")
         text = (
             f"PAUSED: {scope} by {sanitize(pause['by'])}, {expiry}: "

@@ -13,12 +13,12 @@ from dnslbctl.console.panes.header_content import Disconnection
 from dnslbctl.console.panes.row_filter_sort import PANES
 from dnslbctl.console.rows import REVIEW_LABEL, RowFormatter
 from dnslbctl.console.terminal.styles import TextStyler
-from dnslbctl.console.widgets.styled_text import CLICK_ACTION
+from dnslbctl.console.widgets.styled_text import CLICK_ACTION_KEY
 
 KeyHint = tuple[str, str, str]
 """One entry of the key bar: key, label and action."""
 
-_MORE_HINTS: tuple[KeyHint, ...] = (
+_GLOBAL_HINTS: tuple[KeyHint, ...] = (
     ("/", "Filter", "filter"),
     (":", "More", "palette"),
     ("?", "Help", "help"),
@@ -26,7 +26,7 @@ _MORE_HINTS: tuple[KeyHint, ...] = (
 )
 _OPTIONAL_HINTS: tuple[KeyHint, ...] = (("space", "Mark", "mark"), ("e", "Save as text", "save"))
 """Key hints that are shown only if there is room."""
-_HINTS: dict[str, tuple[KeyHint, ...]] = {
+_HINTS_BY_PANE: dict[str, tuple[KeyHint, ...]] = {
     "now": (("w", "Why", "why"), ("p", "Pause", "pause")),
     "endpoints": (
         ("d", "Drain", "drain"),
@@ -56,30 +56,30 @@ _READ_ONLY_ACTIONS = ("why",)
 class BarRenderer:
     """Renders the header, tab bar and key bar. With `read_only`, command keys are omitted."""
 
-    def __init__(self, rows: RowFormatter, styler: TextStyler, *, read_only: bool = False) -> None:
-        self._formatter = rows
+    def __init__(self, fmt: RowFormatter, styler: TextStyler, *, read_only: bool = False) -> None:
+        self._formatter = fmt
         self._styler = styler
         self._read_only = read_only
 
     def _append_clickable(self, text: Text, label: str, tone: str, action: str) -> None:
-        style = Style.from_meta({CLICK_ACTION: f"run('{action}')"})
+        style = Style.from_meta({CLICK_ACTION_KEY: f"run('{action}')"})
         text.append(self._styler.displayable(label), self._styler.style(tone) + style)
 
     def header(self, width: int, disconnection: Disconnection | None) -> Text:
-        styler, rows = self._styler, self._formatter
+        styler, fmt = self._styler, self._formatter
         text = Text(no_wrap=True, overflow="crop")
         text.append(" dnslb ", styler.style("bold"))
         text.append(
-            styler.displayable(f"{header_content.installation_name(rows)} "), styler.style("bold")
+            styler.displayable(f"{header_content.installation_name(fmt)} "), styler.style("bold")
         )
-        label, tone = header_content.status_label(rows, disconnection)
-        text.append(f" {label} " if styler.colour else f"[{label}]", styler.label(tone))
+        label, tone = header_content.status_label(fmt, disconnection)
+        text.append(f" {label} " if styler.colour else f"[{label}]", styler.badge(tone))
         if self._read_only:
             text.append(" ")
             text.append("READ-ONLY", styler.style("held"))
-        clock = header_content.clock(rows)
+        clock = header_content.clock(fmt)
         free_width = width - text.cell_len - len(clock) - 3
-        for span_text, span_tone in header_content.header_fields(rows, free_width):
+        for span_text, span_tone in header_content.header_fields(fmt, free_width):
             text.append(styler.displayable(span_text), styler.style(span_tone))
         text.append(" " * max(width - text.cell_len - len(clock) - 1, 1))
         text.append(clock, styler.style("dim"))
@@ -89,13 +89,13 @@ class BarRenderer:
         """Render the tab bar, dropping row counts, then spacing, then problem indicators until it
         fits.
         """
-        for show_counts, problems, gap in (
+        for show_counts, show_problems, gap in (
             (True, True, 2),
             (True, True, 1),
             (False, True, 1),
             (False, True, 0),
         ):
-            text = self._tabs(active_pane, gap, show_counts=show_counts, problems=problems)
+            text = self._tabs(active_pane, gap, show_counts=show_counts, problems=show_problems)
             if text.cell_len <= width:
                 return text
         return self._truncate(self._tabs(active_pane, 0, show_counts=False, problems=False), width)
@@ -112,16 +112,16 @@ class BarRenderer:
         counts = header_content.tab_counts(self._formatter)
         text = Text(no_wrap=True, overflow="crop")
         for i, pane in enumerate(PANES, 1):
-            row_count, (problem, tone) = counts.get(pane, ("", ("", "")))
-            style = Style.from_meta({CLICK_ACTION: f"run('pane', '{pane}')"})
+            row_count, (problem_text, tone) = counts.get(pane, ("", ("", "")))
+            style = Style.from_meta({CLICK_ACTION_KEY: f"run('pane', '{pane}')"})
             is_active = pane == active_pane
             # The parentheses keep a count from being read as the next tab's key.
-            shows_problem = problem and (problems or pane == "now")
-            count = problem if shows_problem else row_count if show_counts else ""
+            shows_problem = problem_text and (problems or pane == "now")
+            count = problem_text if shows_problem else row_count if show_counts else ""
             label = f" {i} {pane.capitalize()} "
             if is_active and not styler.colour:
                 label = f"[{label[1:-1]}]"
-            text.append(label, (styler.label("key") if is_active else styler.style("")) + style)
+            text.append(label, (styler.badge("key") if is_active else styler.style("")) + style)
             if count:
                 text.append(f"({count})", styler.style(tone if shows_problem else "dim") + style)
             text.append(" " * gap)
@@ -140,10 +140,10 @@ class BarRenderer:
         hints = self._hints(pane, uses_raft=uses_raft, step=step, marked=marked)
         text = Text(no_wrap=True, overflow="crop")
         extras = _OPTIONAL_HINTS if pane in ("endpoints", "changes") and not self._read_only else ()
-        for key, label, action in (*hints, *_MORE_HINTS, *extras):
+        for key, label, action in (*hints, *_GLOBAL_HINTS, *extras):
             is_disabled = (
                 not is_online
-                and (key, label, action) not in _MORE_HINTS
+                and (key, label, action) not in _GLOBAL_HINTS
                 and action not in ("why", "decide")
             )
             fitting_text = text.copy()
@@ -156,7 +156,7 @@ class BarRenderer:
 
     def _hints(self, pane: str, *, uses_raft: bool, step: str, marked: int) -> tuple[KeyHint, ...]:
         """Return the hints for a pane's own keys; the parameters are those of `key_bar`."""
-        hints = _HINTS[pane] if pane != "members" or uses_raft else ()
+        hints = _HINTS_BY_PANE[pane] if pane != "members" or uses_raft else ()
         if self._read_only:
             hints = tuple(hint for hint in hints if hint[2] in _READ_ONLY_ACTIONS)
         if marked:

@@ -31,7 +31,7 @@ class MarkedRows:
         if all(key in self.keys for key in keys):
             self.unmark(keys)
         else:
-            self._add(keys)
+            self._mark(keys)
 
     def mark_range(self, listed_keys: Sequence[Hashable], key: Hashable) -> None:
         """Mark the rows of `listed_keys` from the most recently marked one to `key`."""
@@ -39,9 +39,9 @@ class MarkedRows:
         if self._anchor_key in self.keys and self._anchor_key in listed_keys:
             anchor_index = listed_keys.index(self._anchor_key)
         low, high = sorted((anchor_index, cursor_index))
-        self._add([row_key for row_key in listed_keys[low : high + 1] if self.can_mark(row_key)])
+        self._mark([row_key for row_key in listed_keys[low : high + 1] if self.can_mark(row_key)])
 
-    def _add(self, keys: Sequence[Hashable]) -> None:
+    def _mark(self, keys: Sequence[Hashable]) -> None:
         if keys:
             self.keys |= dict.fromkeys(keys)
             self._anchor_key = keys[-1]

@@ -6,16 +6,16 @@ from collections.abc import Callable, Hashable, Sequence
 from functools import partial
 from typing import Any
 
-from dnslbctl.console.columns import columns
+from dnslbctl.console.columns import pane_columns
 from dnslbctl.console.panes import row_filter_sort
 from dnslbctl.console.panes.multiselect import MarkedRows
 from dnslbctl.console.rows import RowFormatter
 from dnslbctl.console.terminal.styles import TextStyler
 from dnslbctl.console.widgets.pane import Pane
 from dnslbctl.console.widgets.rowlist import RowList
-from dnslbctl.state.viewmodel import Key
+from dnslbctl.state.viewmodel import RowKey
 
-_DEPENDENCIES = {
+_PARTS_BY_PANE = {
     "now": {"status"},
     "endpoints": {"rows", "names"},
     "members": {"members"},
@@ -32,14 +32,14 @@ def _is_endpoint(key: Hashable) -> bool:
 class PaneLists:
     """The panes, the rows that each one lists, and which pane is active."""
 
-    def __init__(self, rows: RowFormatter, styler: TextStyler, clock: Callable[[], float]) -> None:
-        self._rows = rows
-        self._model = rows.model
+    def __init__(self, fmt: RowFormatter, styler: TextStyler, clock: Callable[[], float]) -> None:
+        self._fmt = fmt
+        self._model = fmt.model
         self.active = row_filter_sort.PANES[0]
         """The name of the pane that has the focus."""
         self.marks = {
             "endpoints": MarkedRows(self._endpoint_exists),
-            "changes": MarkedRows(self._is_held),
+            "changes": MarkedRows(self._is_held_change),
         }
         """The marked rows of each pane that supports multiple selection."""
         self._stale_panes: set[str] = set()
@@ -51,11 +51,11 @@ class PaneLists:
         start time.
         """
         cell_builders: dict[str, Callable[[Any], Any]] = {
-            "now": self._rows.alert_cells,
-            "endpoints": self._rows.endpoint,
-            "members": self._rows.member,
-            "changes": self._rows.change,
-            "events": self._rows.event,
+            "now": self._fmt.alert_cells,
+            "endpoints": self._fmt.endpoint,
+            "members": self._fmt.member_cells,
+            "changes": self._fmt.change_cells,
+            "events": self._fmt.event_cells,
         }
         self.panes = {
             pane: Pane(
@@ -63,9 +63,9 @@ class PaneLists:
                 f"{i} {pane.capitalize()}",
                 RowList(
                     cell_builders[pane],
-                    partial(columns, pane, self._rows),
+                    partial(pane_columns, pane, self._fmt),
                     styler,
-                    is_worst=_is_endpoint if pane == "endpoints" else None,
+                    is_most_urgent=_is_endpoint if pane == "endpoints" else None,
                     marked_keys=self.marks[pane].keys if pane in self.marks else (),
                     clock=clock,
                     name=pane,
@@ -82,7 +82,7 @@ class PaneLists:
     def active_rows(self) -> RowList:
         return self.panes[self.active].rows
 
-    def endpoints_of(self, name: str) -> Sequence[Key]:
+    def endpoints_of(self, name: str) -> Sequence[RowKey]:
         """Return the listed endpoints of a load balancer, or all of them if it is collapsed."""
         listed_keys = [key for key in self.panes["endpoints"].rows.keys if isinstance(key, tuple)]
         lb_keys = [key for key in listed_keys if key[0] == name]
@@ -90,9 +90,9 @@ class PaneLists:
         return lb_keys or ([] if balancer is None else balancer.ordered_keys)
 
     def _endpoint_exists(self, key: Hashable) -> bool:
-        return isinstance(key, tuple) and self._model.find(key) is not None
+        return isinstance(key, tuple) and self._model.find_endpoint(key) is not None
 
-    def _is_held(self, key: Hashable) -> bool:
+    def _is_held_change(self, key: Hashable) -> bool:
         change = self._model.newest_changes.get(str(key))
         return change is not None and change["state"] == "held"
 
@@ -104,14 +104,14 @@ class PaneLists:
         """
         for marks in self.marks.values():
             marks.prune()
-        self._stale_panes |= {name for name in self.panes if changed_parts & _DEPENDENCIES[name]}
+        self._stale_panes |= {name for name in self.panes if changed_parts & _PARTS_BY_PANE[name]}
         if is_covered and self.active in self._stale_panes:
             self.active_rows.freeze_order()
         for name, pane in self.panes.items():
             is_active = name == self.active
             if name in self._stale_panes and not (is_active and pane.rows.is_order_frozen):
                 self._stale_panes.discard(name)
-                pane.rows.show(self._keys_of(name))
+                pane.rows.show(self._sorted_row_keys(name))
             elif all_visible or is_active:
                 pane.rows.repaint_changed()
             self.paint_subtitle(name)
@@ -119,17 +119,17 @@ class PaneLists:
     def rebuild(self, pane: str) -> None:
         if self._model.has_data:
             self._stale_panes.discard(pane)
-            self.panes[pane].rows.show(self._keys_of(pane), by_user=True)
+            self.panes[pane].rows.show(self._sorted_row_keys(pane), by_user=True)
             self.paint_subtitle(pane)
 
-    def _keys_of(self, pane: str) -> list[Hashable]:
+    def _sorted_row_keys(self, pane: str) -> list[Hashable]:
         text = self.filters.get(pane, "")
         terms = row_filter_sort.parse_filter(text)
-        frame, sort = self.panes[pane], self._sorts.get(pane, "")
-        frame.rows.sorted_by = row_filter_sort.SORTS[pane][sort] if sort else ""
+        pane_widget, sort = self.panes[pane], self._sorts.get(pane, "")
+        pane_widget.rows.sorted_by = row_filter_sort.SORTS[pane][sort] if sort else ""
         if pane == "endpoints":
-            return row_filter_sort.endpoint_keys(self._model, terms, sort, self._rows.folded_lbs)
-        return row_filter_sort.KEYS[pane](self._model, terms, sort)
+            return row_filter_sort.endpoint_keys(self._model, terms, sort, self._fmt.folded_lbs)
+        return row_filter_sort.ROW_KEY_FUNCTIONS[pane](self._model, terms, sort)
 
     def paint_subtitle(self, pane: str) -> None:
         """Show the pane's sort order or filter, and its number of marks, in its bottom border."""
@@ -161,13 +161,13 @@ class PaneLists:
         if self.active != "endpoints" or key is None:
             return
         name = key[0] if isinstance(key, tuple) else str(key)
-        (self._rows.folded_lbs.add if fold else self._rows.folded_lbs.discard)(name)
+        (self._fmt.folded_lbs.add if fold else self._fmt.folded_lbs.discard)(name)
         self.active_rows.select(name)
         self.rebuild("endpoints")
 
     def select_for_alert(self, pane: str, row_key: Hashable, alert_key: tuple[str, str]) -> None:
         """Select a row in a pane, and remember which alert led there."""
-        alert = self._rows.find_alert(alert_key)
+        alert = self._fmt.find_alert(alert_key)
         if self.panes[pane].rows.select(row_key) and alert is not None:
             self._alert_jumps[pane] = (row_key, alert_key, alert["since"])
 
@@ -182,7 +182,7 @@ class PaneLists:
         rows = self.panes[pane].rows
         if row_key is None or rows.key != row_key:
             return
-        alert = self._rows.find_alert(alert_key)
+        alert = self._fmt.find_alert(alert_key)
         if alert is None or alert["since"] != alert_since:
             rows.action_edge(to_end=False)
         else:

@@ -11,15 +11,15 @@ from dnslb.api.alert_titles import alert_title
 from dnslbctl.console.rows import is_lagging
 from dnslbctl.pages.alerts import root_cause_alerts
 from dnslbctl.state.quorum import is_unreachable
-from dnslbctl.state.viewmodel import OPEN_STATES, BalancerModel, Key, ViewModel
+from dnslbctl.state.viewmodel import OPEN_STATES, BalancerModel, RowKey, ViewModel
 from dnslbctl.text.display_terms import event_label
 
 PANES = ("now", "endpoints", "members", "changes", "events")
-PROBLEMS, NAMES, NEWEST_FIRST = "problems first", "by name", "newest first"
+PROBLEMS_FIRST, BY_NAME, NEWEST_FIRST = "problems first", "by name", "newest first"
 SORTS: dict[str, dict[str, str]] = {
-    "endpoints": {PROBLEMS: "state", NAMES: "endpoint", NEWEST_FIRST: "age"},
-    "members": {PROBLEMS: "state", NAMES: "member"},
-    "changes": {PROBLEMS: "state", NAMES: "record", NEWEST_FIRST: "when"},
+    "endpoints": {PROBLEMS_FIRST: "state", BY_NAME: "endpoint", NEWEST_FIRST: "age"},
+    "members": {PROBLEMS_FIRST: "state", BY_NAME: "member"},
+    "changes": {PROBLEMS_FIRST: "state", BY_NAME: "record", NEWEST_FIRST: "when"},
 }
 """The sort orders of each pane, default first, and the column heading that selects each one."""
 _FINISHED_STATES = ("published", "superseded")
@@ -53,7 +53,7 @@ def endpoint_keys(
 ) -> list[Hashable]:
     """Return the names of the matching load balancers, each followed by its endpoints' keys."""
     keys: list[Hashable] = []
-    balancers: Iterable[BalancerModel] = model.balancers(by_name=sort == NAMES)
+    balancers: Iterable[BalancerModel] = model.sorted_balancers(by_name=sort == BY_NAME)
     if sort == NEWEST_FIRST:
         balancers = sorted(balancers, key=_last_change_time, reverse=True)
     for balancer in balancers:
@@ -67,15 +67,15 @@ def endpoint_keys(
     return keys
 
 
-def _sorted_keys(balancer: BalancerModel, sort: str) -> Sequence[Key]:
+def _sorted_keys(balancer: BalancerModel, sort: str) -> Sequence[RowKey]:
     """Return a load balancer's endpoint keys in sort order.
 
     Sorting by name compares lengths first, so that 10.0.0.9 precedes 10.0.0.10.
     """
-    if sort == PROBLEMS:
+    if sort == PROBLEMS_FIRST:
         return balancer.ordered_keys
-    pairs = [*zip(balancer.positions, balancer.rows, strict=True)]
-    if sort == NAMES:
+    pairs = [*zip(balancer.row_index_by_key, balancer.rows, strict=True)]
+    if sort == BY_NAME:
         pairs.sort(key=lambda pair: (len(pair[1].address), pair[1].address))
     else:
         pairs.sort(key=lambda pair: pair[1].since, reverse=True)
@@ -93,7 +93,7 @@ def member_keys(model: ViewModel, terms: Sequence[str], sort: str) -> list[Hasha
         for m in model.members
         if not terms or matches(terms, f"{m['id']} {m['role']} {m['suffrage']} {m['address']}")
     ]
-    if sort == NAMES:
+    if sort == BY_NAME:
         members.sort(key=lambda m: m["id"])
     else:
         members.sort(key=lambda m: (not is_unreachable(m), not is_lagging(m)))
@@ -108,7 +108,7 @@ def change_keys(model: ViewModel, terms: Sequence[str], sort: str) -> list[Hasha
     """
     rank_by_state = {state: rank for rank, state in enumerate((*OPEN_STATES, *_FINISHED_STATES))}
     changes = sorted(model.newest_changes.values(), key=lambda c: c["created_at"], reverse=True)
-    if sort == NAMES:
+    if sort == BY_NAME:
         changes.sort(key=lambda c: (c["name"], c["type"]))
     elif sort != NEWEST_FIRST:
         changes.sort(key=lambda c: min(rank_by_state[c["state"]], len(OPEN_STATES)))
@@ -137,7 +137,7 @@ def _event_texts(event: Mapping[str, object]) -> list[str]:
     return [str(event.get(field, "")) for field in ("message", "lb", "id", "held")]
 
 
-KEYS: dict[str, Callable[[ViewModel, Sequence[str], str], list[Hashable]]] = {
+ROW_KEY_FUNCTIONS: dict[str, Callable[[ViewModel, Sequence[str], str], list[Hashable]]] = {
     "now": alert_keys,
     "members": member_keys,
     "changes": change_keys,

@@ -8,52 +8,52 @@ from dnslb.api import messages
 from dnslb.api.alert_kinds import entry_of
 from dnslbctl.console.panes.pane_lists import PaneLists
 from dnslbctl.console.rows import RowFormatter
-from dnslbctl.state.viewmodel import EndpointRow, Key
+from dnslbctl.state.viewmodel import EndpointRow, RowKey
 
 
 class Selection:
     """The targets of a command, looked up from the active pane's cursor and marks on each call."""
 
-    def __init__(self, lists: PaneLists, formatter: RowFormatter) -> None:
-        self._lists = lists
+    def __init__(self, pane_lists: PaneLists, formatter: RowFormatter) -> None:
+        self._pane_lists = pane_lists
         self._formatter = formatter
         self._model = formatter.model
 
-    def key(self) -> Hashable | None:
-        return self._lists.active_rows.key
+    def row_key(self) -> Hashable | None:
+        return self._pane_lists.active_rows.key
 
     def alert(self) -> messages.Attention | None:
         """Return the selected alert, or None if the alerts pane is not active."""
-        key = self.key()
-        if self._lists.active == "now" and isinstance(key, tuple):
+        key = self.row_key()
+        if self._pane_lists.active == "now" and isinstance(key, tuple):
             return self._formatter.find_alert(key)
         return None
 
-    def endpoint(self) -> tuple[Key, EndpointRow] | None:
+    def endpoint(self) -> tuple[RowKey, EndpointRow] | None:
         """Return the selected endpoint, or the endpoint that the selected alert refers to."""
-        key = self.key()
-        if self._lists.active == "endpoints" and isinstance(key, tuple):
-            row = self._model.find(key)
+        key = self.row_key()
+        if self._pane_lists.active == "endpoints" and isinstance(key, tuple):
+            row = self._model.find_endpoint(key)
             return None if row is None else (key, row)
         if (alert := self.alert()) is not None:
             for name in self._model.lbs:
-                if row := self._model.find((name, alert["subject"])):
+                if row := self._model.find_endpoint((name, alert["subject"])):
                     return (name, alert["subject"]), row
             site = self.site()
             return self._endpoint_under_site_override(f"site:{site}" if site else alert["subject"])
         return None
 
-    def target_endpoints(self) -> Sequence[Key]:
+    def target_endpoints(self) -> Sequence[RowKey]:
         """Return the endpoints that a command applies to.
 
         These are the marked endpoints, or else those of the selected load balancer, or else the
         selected one.
         """
-        if self._lists.active == "endpoints":
-            if marked_keys := self._lists.marks["endpoints"].keys:
+        if self._pane_lists.active == "endpoints":
+            if marked_keys := self._pane_lists.marks["endpoints"].keys:
                 return [key for key in marked_keys if isinstance(key, tuple)]
-            if isinstance(name := self.key(), str):
-                return self._lists.endpoints_of(name)
+            if isinstance(name := self.row_key(), str):
+                return self._pane_lists.endpoints_of(name)
         selection = self.endpoint()
         return [] if selection is None else [selection[0]]
 
@@ -62,7 +62,7 @@ class Selection:
         alert = self.alert()
         return alert["subject"] if alert and entry_of(alert["kind"]).scope == "site" else ""
 
-    def _endpoint_under_site_override(self, subject: str) -> tuple[Key, EndpointRow] | None:
+    def _endpoint_under_site_override(self, subject: str) -> tuple[RowKey, EndpointRow] | None:
         """Return one endpoint that the site override `subject` ("site:NAME") covers.
 
         It does not matter which, because a form opened for it acts on the whole site.
@@ -75,8 +75,8 @@ class Selection:
 
     def balancer_name(self) -> str | None:
         """Return the name of the load balancer that the selected row refers to."""
-        key = self.key()
-        match self._lists.active:
+        key = self.row_key()
+        match self._pane_lists.active:
             case "endpoints" if key is not None:
                 return str(key[0]) if isinstance(key, tuple) else str(key)
             case "changes":
@@ -95,9 +95,9 @@ class Selection:
     def member(self) -> messages.Member | None:
         """Return the selected member, or the member that the selected alert refers to."""
         alert = self.alert()
-        if self._lists.active != "members" and alert is None:
+        if self._pane_lists.active != "members" and alert is None:
             return None
-        key = self.key() if alert is None else alert["subject"]
+        key = self.row_key() if alert is None else alert["subject"]
         return self._model.member(key)
 
     def text_to_copy(self) -> str | None:
@@ -106,11 +106,11 @@ class Selection:
             return selection[1].address
         if (member := self.member()) is not None:
             return member["address"] or member["id"]
-        key, alert = self.key(), self.alert()
-        if self._lists.active == "events" and isinstance(key, int):
+        key, alert = self.row_key(), self.alert()
+        if self._pane_lists.active == "events" and isinstance(key, int):
             return str((self._formatter.event_of(key) or {}).get("message", ""))
         subject = key if alert is None else alert["subject"]
         if (change := self._model.newest_changes.get(str(subject))) is not None:
-            both = {*change["before"]} & {*change["after"]}
-            return " ".join(v for v in (*change["before"], *change["after"]) if v not in both)
+            kept_ips = {*change["before"]} & {*change["after"]}
+            return " ".join(v for v in (*change["before"], *change["after"]) if v not in kept_ips)
         return None if subject is None else str(subject)

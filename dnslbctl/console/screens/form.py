@@ -27,9 +27,9 @@ from dnslbctl.console.widgets.styled_text import StyledText
 from dnslbctl.console.widgets.text_input import TextInput
 from dnslbctl.text.output import Line, sanitize
 
-State = Literal["opening", "open", "sent", "done"]
+FormState = Literal["opening", "open", "sent", "done"]
 FormEvaluator = Callable[[Form, dict[str, str]], FormEvaluation]
-Send = Callable[[FormEvaluation], Awaitable[Sequence[Outcome]]]
+SendCommands = Callable[[FormEvaluation], Awaitable[Sequence[Outcome]]]
 FetchDefault = Callable[[], Awaitable[tuple[str, str] | None]]
 _YES_INPUTS = ("y", "yes")
 _OUTCOME_LINES_MAX = 6
@@ -71,7 +71,7 @@ class FormScreen(OverlayScreen):
         form: Form,
         styler: TextStyler,
         evaluate: FormEvaluator,
-        send: Send,
+        send: SendCommands,
         fetch_default: FetchDefault | None = None,
     ) -> None:
         super().__init__(classes="danger" if form.is_risky else "")
@@ -80,7 +80,7 @@ class FormScreen(OverlayScreen):
         self._evaluate = evaluate
         self._send = send
         self._fetch_default = fetch_default
-        self._state: State = "opening"
+        self._state: FormState = "opening"
         self._refusals: list[Line] = []
         self.evaluation: FormEvaluation | None = None
 
@@ -114,7 +114,7 @@ class FormScreen(OverlayScreen):
         self.reevaluate()
         self.set_focus(self._initial_focus())
         if self._fetch_default is not None:
-            background.start(self, partial(self._fill_in_fetched_default, self._fetch_default))
+            background.spawn(self, partial(self._fill_in_fetched_default, self._fetch_default))
 
     def _initial_focus(self) -> Widget:
         """Return the widget to focus first: a field that needs input, or else a button."""
@@ -152,15 +152,15 @@ class FormScreen(OverlayScreen):
         if self._state != "open" or not self._is_top_screen() or not self._is_fully_mounted():
             return
         evaluation = self.evaluation = self._evaluate(self.form, self.values())
-        self._show("#what", evaluation.target or self.form.target)
-        self._show("#so", evaluation.effects)
+        self._show_lines("#what", evaluation.target or self.form.target)
+        self._show_lines("#so", evaluation.effects)
         confirm_input = self.query_one(f"#{CONFIRM}", Input)
         if not evaluation.blocker:
             # While the command is forbidden, leave the confirmation row as it is. Hiding it would
             # take the focus away from a user who is typing there.
             self.query_one(f"#row-{CONFIRM}").display = evaluation.needs_confirmation
         for field in self.form.fields:
-            self.query_one(f"#row-{field.name}").display = field.name not in evaluation.unused
+            self.query_one(f"#row-{field.name}").display = field.name not in evaluation.hidden_names
         input_error = evaluation.input_error
         if evaluation.needs_confirmation and confirm_input.value.strip().lower() not in _YES_INPUTS:
             input_error = input_error or "type y to confirm"
@@ -171,7 +171,7 @@ class FormScreen(OverlayScreen):
             )
         elif input_error:
             status_lines.append([(input_error, "key")])
-        self._show("#verdict", status_lines)
+        self._show_lines("#verdict", status_lines)
         cli_line = [[("$ ", "dim"), (evaluation.cli_line, "dim")]] if evaluation.cli_line else []
         self.query_one("#verb", StyledText).show(cli_line)
         self.query_one("#do", Button).disabled = bool(evaluation.blocker or input_error)
@@ -181,7 +181,7 @@ class FormScreen(OverlayScreen):
         dom_ids = ("body", "what", "so", CONFIRM, f"row-{CONFIRM}", "foot", "verdict", "verb", "do")
         return all(self.query(f"#{name}") for name in dom_ids)
 
-    def _show(self, selector: str, lines: Sequence[Line]) -> None:
+    def _show_lines(self, selector: str, lines: Sequence[Line]) -> None:
         """Fill a text widget, or hide it if there are no lines."""
         self.query_one(selector, StyledText).show(lines)
         self.query_one(selector).display = bool(lines)
@@ -222,7 +222,7 @@ class FormScreen(OverlayScreen):
     def action_arrow(self, step: int) -> None:
         """Select the next option of a choice, or else move to the next field or button."""
         if isinstance(self.focused, Choice):
-            self.focused.step(step)
+            self.focused.move_selection(step)
         else:
             self.action_go(step)
 
@@ -279,11 +279,11 @@ class FormScreen(OverlayScreen):
         assert self.evaluation is not None
         self._state = "sent"
         self._set_enabled(False)
-        self._show("#verdict", [[("waiting for the command to take effect", "key")]])
+        self._show_lines("#verdict", [[("waiting for the command to take effect", "key")]])
         self.query_one("#cancel", Button).label = "Hide"
         self.set_focus(self.query_one("#cancel"))
         # Send the command in a worker of the app, so that closing this screen does not cancel it.
-        background.start(self.app, partial(self._send_and_report, self.evaluation))
+        background.spawn(self.app, partial(self._send_and_report, self.evaluation))
 
     def _set_enabled(self, is_enabled: bool) -> None:
         for field in (*self.form.fields, Field(CONFIRM, "")):
@@ -295,7 +295,7 @@ class FormScreen(OverlayScreen):
             outcomes = await self._send(evaluation)
         except Unreached as error:
             hint = "to see whether it was applied, check Events (key 5) and alerts (key 1)"
-            self._finish([[(sanitize(str(error)), "bad")], [(hint, "")]], "error")
+            self._show_result([[(sanitize(str(error)), "bad")], [(hint, "")]], "error")
         except Failed as error:
             self._show_refusal(str(error))
         else:
@@ -310,12 +310,12 @@ class FormScreen(OverlayScreen):
         ok_lines = [[(ok_mark, "ok"), (sanitize(o.text), "ok")] for o in outcomes if o.is_success]
         if failure_lines:
             failure_lines.insert(0, [(f"{len(ok_lines)} of {len(outcomes)} succeeded:", "bold")])
-        self._finish([*failure_lines, *ok_lines], "error" if failure_lines else "information")
+        self._show_result([*failure_lines, *ok_lines], "error" if failure_lines else "information")
 
-    def _show_refusal(self, sentence: str) -> None:
+    def _show_refusal(self, message: str) -> None:
         """Show the daemon's refusal, and reopen the form for correction."""
         mark = "✗ " if self._styler.unicode else "x "
-        self._refusals = [[(mark, "bad"), (sanitize(one), "bad")] for one in sentence.splitlines()]
+        self._refusals = [[(mark, "bad"), (sanitize(s), "bad")] for s in message.splitlines()]
         if not self._is_top_screen():
             self._notify_outcome(self._refusals, "error")
             return
@@ -325,7 +325,7 @@ class FormScreen(OverlayScreen):
         self.reevaluate()
         self.set_focus(self._initial_focus())
 
-    def _finish(self, lines: list[Line], severity: Literal["information", "error"]) -> None:
+    def _show_result(self, lines: list[Line], severity: Literal["information", "error"]) -> None:
         if not self._is_top_screen():
             self._notify_outcome(lines, severity)
             return
@@ -333,10 +333,10 @@ class FormScreen(OverlayScreen):
         for selector in ("#so", "#verb", "#do", ".field"):
             for widget in self.query(selector):
                 widget.display = False
-        self._show("#verdict", lines[:_OUTCOME_LINES_MAX])
+        self._show_lines("#verdict", lines[:_OUTCOME_LINES_MAX])
         # Lines that do not fit in the footer go into the form's scrollable body.
         if extra_lines := lines[_OUTCOME_LINES_MAX:]:
-            self._show("#so", extra_lines)
+            self._show_lines("#so", extra_lines)
         cancel_button = self.query_one("#cancel", Button)
         cancel_button.label = "Close"
         self.set_focus(cancel_button)

@@ -20,8 +20,8 @@ from dnslbctl.text.output import sanitize
 FetchPage = Callable[[int], Awaitable[Text]]
 
 
-class Page(OverlayScreen):
-    """A scrollable modal page. `fetch` returns its text for a given width, or raises `Failed`."""
+class TextPageScreen(OverlayScreen):
+    """A scrollable modal page. `fetch_text` returns its text for a given width, or raises `Failed`."""
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("escape,q,question_mark,enter", "dismiss", priority=True),
@@ -29,10 +29,10 @@ class Page(OverlayScreen):
         Binding("up,k", "scroll(-1)", show=False),
     ]
 
-    def __init__(self, title: str, fetch: FetchPage) -> None:
+    def __init__(self, title: str, fetch_text: FetchPage) -> None:
         super().__init__()
         self._title = title
-        self._fetch = fetch
+        self._fetch_text = fetch_text
 
     def compose(self) -> ComposeResult:
         with VerticalScroll(classes="page") as box:
@@ -43,15 +43,15 @@ class Page(OverlayScreen):
 
     def on_mount(self) -> None:
         self.set_focus(self.query_one(VerticalScroll))
-        self.call_after_refresh(self._start)
+        self.call_after_refresh(self._start_loading)
 
-    def _start(self) -> None:
-        background.start(self, self._show)
+    def _start_loading(self) -> None:
+        background.spawn(self, self._load_text)
 
-    async def _show(self) -> None:
+    async def _load_text(self) -> None:
         box = self.query_one(VerticalScroll)
         try:
-            text = await self._fetch(max(box.scrollable_content_region.width, 20))
+            text = await self._fetch_text(max(box.scrollable_content_region.width, 20))
         except Failed as error:
             text = Text(sanitize(str(error)))
         # The query finds no widget if the page was closed during the fetch.

@@ -20,7 +20,7 @@ from dnslbctl.text.output import Line
 class RecoveryCommandsScreen(ModalScreen[None]):
     """The page of troubleshooting commands for one problem.
 
-    `summary` describes the problem, and `copy` is called with the selected command.
+    `summary` describes the problem, and `copy_to_clipboard` is called with the selected command.
     """
 
     BINDINGS: ClassVar[list[BindingType]] = [
@@ -35,14 +35,14 @@ class RecoveryCommandsScreen(ModalScreen[None]):
         styler: TextStyler,
         summary: Sequence[Line],
         steps: Sequence[RecoveryStep],
-        copy: Callable[[str], None],
+        copy_to_clipboard: Callable[[str], None],
     ) -> None:
         super().__init__()
         self._styler = styler
         self._summary = summary
         self._steps = steps
-        self._copy = copy
-        self._index = 0
+        self._copy_to_clipboard = copy_to_clipboard
+        self._selected_index = 0
 
     def compose(self) -> ComposeResult:
         with VerticalScroll(classes="page") as box:
@@ -59,17 +59,17 @@ class RecoveryCommandsScreen(ModalScreen[None]):
 
     def _paint(self) -> None:
         for index, (purpose, command) in enumerate(self._steps):
-            mark, tone = ("> ", "key") if index == self._index else ("  ", "")
+            mark, tone = ("> ", "key") if index == self._selected_index else ("  ", "")
             lines: list[Line] = [[], [(purpose, "dim")], [(mark, tone), (command, tone or "bold")]]
             self.query_one(f"#step-{index}", StyledText).show(lines)
 
     def action_choose(self, step: int) -> None:
-        self._index = (self._index + step) % len(self._steps)
+        self._selected_index = (self._selected_index + step) % len(self._steps)
         self._paint()
-        self.query_one(f"#step-{self._index}").scroll_visible(animate=False)
+        self.query_one(f"#step-{self._selected_index}").scroll_visible(animate=False)
 
     def action_copy(self) -> None:
-        self._copy(self._steps[self._index].command)
+        self._copy_to_clipboard(self._steps[self._selected_index].command)
 
     def action_leave(self) -> None:
         self.dismiss(None)

@@ -18,7 +18,7 @@ from textual.message import Message
 
 from dnslbctl.console.terminal.escape_sequences import EscapeSequenceBuffer
 
-_TOKEN = re.compile(
+_TOKEN_PATTERN = re.compile(
     r"\x1b\[(?P<style>[\d;]*)m|\x1b\[(?P<row>\d+);(?P<column>\d+)H|(?P<line>\r?\n)"
     r"|(?P<mode>\x1b\[[?<>=][\d;]*\$?[a-z]|\x1b\](?!8;)[^\x07\x1b]*\x07)"
     r"|(?P<text>[^\x00-\x1f\x7f]+)"
@@ -44,7 +44,7 @@ class ShadowScreen:
     """
 
     def __init__(self, size: tuple[int, int]) -> None:
-        self.is_known = False
+        self.is_in_sync = False
         """Whether the copy still matches the terminal. Any thread may set this to False."""
         self.size = size
         self._rows: dict[int, list[_Cell | None]] = {}
@@ -55,20 +55,20 @@ class ShadowScreen:
 
         If `data` cannot be fully parsed, return it unchanged and invalidate the copy.
         """
-        if not self.is_known or _ALTERNATE_SCREEN in data:
-            self.is_known = True
+        if not self.is_in_sync or _ALTERNATE_SCREEN in data:
+            self.is_in_sync = True
             self._rows.clear()
             self._cursor = 0, 0
-        tokens = [*_TOKEN.finditer(data)]
+        tokens = [*_TOKEN_PATTERN.finditer(data)]
         is_positioned = next(
             (t.lastgroup == "column" for t in tokens if t["text"] or t["column"]), True
         )
         if not is_positioned or sum(len(token[0]) for token in tokens) != len(data):
-            self.is_known = False
+            self.is_in_sync = False
             return data
-        return "".join(self._changes(tokens))
+        return "".join(self._diff_output(tokens))
 
-    def _changes(self, tokens: Sequence[re.Match[str]]) -> Iterator[str]:
+    def _diff_output(self, tokens: Sequence[re.Match[str]]) -> Iterator[str]:
         style = sent_style = ""
         row, column = self._cursor
         for token in tokens:
@@ -93,7 +93,7 @@ class ShadowScreen:
                     if column > self.size[0] + 1 or row > self.size[1]:
                         # This text lies outside the screen, so it was laid out before the terminal
                         # was resized, and its real position is unknown.
-                        self.is_known = False
+                        self.is_in_sync = False
                 case _:
                     yield token[0]
         if sent_style:
@@ -142,7 +142,7 @@ class DiffingDriver(LinuxDriver):
 
         def on_resize(signum: int, frame: FrameType | None) -> None:
             self._shadow_screen.size = self._get_terminal_size()
-            self._shadow_screen.is_known = False
+            self._shadow_screen.is_in_sync = False
             if callable(previous_handler):
                 previous_handler(signum, frame)
 
@@ -151,5 +151,5 @@ class DiffingDriver(LinuxDriver):
     def process_message(self, message: Message) -> None:
         """Forward an input message, and invalidate the screen copy if it reports a resize."""
         if isinstance(message, Resize):
-            self._shadow_screen.is_known = False
+            self._shadow_screen.is_in_sync = False
         self._escape_buffer.feed(message)

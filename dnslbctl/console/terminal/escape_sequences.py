@@ -14,7 +14,7 @@ from textual.message import Message
 
 SEQUENCE_TIMEOUT_S = 0.3
 """Seconds to wait for the rest of a sequence, on top of Textual's 0.1 s. This also delays `esc`."""
-_KEYS = {"A": "up", "B": "down", "C": "right", "D": "left", "H": "home", "F": "end"}
+_KEY_NAMES_BY_SUFFIX = {"A": "up", "B": "down", "C": "right", "D": "left", "H": "home", "F": "end"}
 _SEQUENCE_PREFIXES = ("\x1b", "\x1b[", "\x1bO")
 
 
@@ -34,9 +34,9 @@ class EscapeSequenceBuffer:
         with self._lock:
             if isinstance(message, Key) and message.character:
                 text = "".join([str(key.character) for key in (*self._buffered_keys, message)])
-                if text[:-1] in _SEQUENCE_PREFIXES[1:] and text[-1] in _KEYS:
+                if text[:-1] in _SEQUENCE_PREFIXES[1:] and text[-1] in _KEY_NAMES_BY_SUFFIX:
                     self._buffered_keys.clear()
-                    message = Key(_KEYS[text[-1]], None)
+                    message = Key(_KEY_NAMES_BY_SUFFIX[text[-1]], None)
                 elif text in _SEQUENCE_PREFIXES or message.character == _SEQUENCE_PREFIXES[0]:
                     if text not in _SEQUENCE_PREFIXES:
                         # The buffered key was a real escape key, so forward it. The new key may

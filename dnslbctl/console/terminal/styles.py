@@ -35,7 +35,7 @@ class Palette:
     purple: str
 
 
-DARK = Palette(
+DARK_PALETTE = Palette(
     background="#0f1318",
     surface="#141a21",
     panel="#1e2731",
@@ -49,7 +49,7 @@ DARK = Palette(
     vermilion="#ff7043",
     purple="#d78fb8",
 )
-LIGHT = Palette(
+LIGHT_PALETTE = Palette(
     background="#f4f6f8",
     surface="#ffffff",
     panel="#e3e9ef",
@@ -105,14 +105,14 @@ class TextStyler:
         self.unicode = unicode
         # The mark at the end of text that is cut.
         self.ellipsis = "…" if unicode else ">"
-        self.set_palette(LIGHT if light else DARK)
+        self.set_palette(LIGHT_PALETTE if light else DARK_PALETTE)
 
     def set_palette(self, palette: Palette) -> None:
         self.palette = palette
-        tones = _colour_styles(palette) if self.colour else _MONOCHROME_STYLES
-        self._styles = {tone: Style.parse(text) for tone, text in tones.items()}
+        style_by_tone = _colour_styles(palette) if self.colour else _MONOCHROME_STYLES
+        self._styles = {tone: Style.parse(text) for tone, text in style_by_tone.items()}
 
-    def cursor(self, *, has_focus: bool) -> Style:
+    def cursor_style(self, *, has_focus: bool) -> Style:
         """Return the style of the selected row."""
         if not self.colour:
             return Style(reverse=True) if has_focus else Style(underline=True)
@@ -137,6 +137,6 @@ class TextStyler:
                 text.append(self.displayable(span_text), self._styles[tone])
         return text
 
-    def label(self, tone: str) -> Style:
+    def badge(self, tone: str) -> Style:
         """Return a badge style that uses the tone's colour as the background."""
         return self._styles[tone] + Style(reverse=True, bold=True)

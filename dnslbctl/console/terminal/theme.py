@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from textual.theme import Theme
 
-from dnslbctl.console.terminal.styles import DARK, LIGHT, Palette
+from dnslbctl.console.terminal.styles import DARK_PALETTE, LIGHT_PALETTE, Palette
 
-PALETTES = {"dnslb-dark": DARK, "dnslb-light": LIGHT}
+PALETTES = {"dnslb-dark": DARK_PALETTE, "dnslb-light": LIGHT_PALETTE}
 
 
-def name_of(palette: Palette) -> str:
+def theme_name_of(palette: Palette) -> str:
     return next(name for name, candidate in PALETTES.items() if candidate is palette)
 
 
@@ -23,7 +23,7 @@ def css_variables(palette: Palette) -> dict[str, str]:
     }
 
 
-def themes() -> list[Theme]:
+def build_themes() -> list[Theme]:
     return [
         Theme(
             name,
@@ -37,7 +37,7 @@ def themes() -> list[Theme]:
             surface=palette.surface,
             panel=palette.panel,
             foreground=palette.foreground,
-            dark=palette is DARK,
+            dark=palette is DARK_PALETTE,
             variables=css_variables(palette),
         )
         for name, palette in PALETTES.items()

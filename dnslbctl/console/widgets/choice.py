@@ -78,7 +78,7 @@ class Choice(Widget, can_focus=True):
     def on_blur(self) -> None:
         self.refresh()
 
-    def step(self, offset: int) -> None:
+    def move_selection(self, offset: int) -> None:
         self.chosen = (self.chosen + offset) % len(self._options)
 
     def on_click(self, event: Click) -> None:

@@ -63,9 +63,9 @@ class Pane(Vertical):
         style = f"bold {palette.blue}" if has_focus else palette.muted
         self.border_title = Content.styled(self._title, style)
         colour = Color.parse(palette.blue if self._styler.colour else palette.foreground)
-        kind = "round" if self._styler.unicode else "ascii"
+        border_type = "round" if self._styler.unicode else "ascii"
         for edge in ("border_top", "border_right", "border_bottom", "border_left"):
-            self.styles.set_rule(edge, (kind, colour) if has_focus else None)
+            self.styles.set_rule(edge, (border_type, colour) if has_focus else None)
 
     def set_subtitle(self, subtitle: str) -> None:
         """Show `subtitle` in the bottom border."""
@@ -104,5 +104,5 @@ class Pane(Vertical):
 
         `detail_lines_min` reserves room, so that the height stays the same as the cursor moves.
         """
-        details = max(self.detail.line_count, detail_lines_min) + 1 if self.detail.display else 0
-        return _BORDER_LINES + max(self.rows.full_height(limit), 2) + details
+        height = max(self.detail.line_count, detail_lines_min) + 1 if self.detail.display else 0
+        return _BORDER_LINES + max(self.rows.full_height(limit), 2) + height

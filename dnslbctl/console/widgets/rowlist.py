@@ -68,9 +68,9 @@ class CursorMoved(Message):
     `key` is None if the list is empty.
     """
 
-    def __init__(self, rows: RowList, key: Hashable | None) -> None:
+    def __init__(self, row_list: RowList, key: Hashable | None) -> None:
         super().__init__()
-        self.rows = rows
+        self.row_list = row_list
         self.key = key
 
 
@@ -81,9 +81,9 @@ class RowOpened(CursorMoved):
 class HeadingClicked(Message):
     """Posted when the user clicks a column heading."""
 
-    def __init__(self, rows: RowList, column: str) -> None:
+    def __init__(self, row_list: RowList, column: str) -> None:
         super().__init__()
-        self.rows = rows
+        self.row_list = row_list
         self.column = column
 
 
@@ -93,9 +93,9 @@ class RowList(Widget, can_focus=True):
     The cursor starts on the most urgent row and follows whichever row is first. Once the user moves
     it, it stays on its key instead, until `g` resets it.
 
-    `row_of` returns a row's cells, and `columns_of` the columns for a width. `is_worst` is false
-    for headings, which the initial cursor skips. `marked_keys` holds the marked keys, and `clock`
-    returns monotonic seconds.
+    `row_of` returns a row's cells, and `columns_of` the columns for a width. `is_most_urgent` is
+    false for headings, which the initial cursor skips. `marked_keys` holds the marked keys, and
+    `clock` returns monotonic seconds.
     """
 
     # These bindings have priority, so that the cursor moves before a following command key is
@@ -116,7 +116,7 @@ class RowList(Widget, can_focus=True):
         columns_of: Callable[[int], Sequence[Column]],
         styler: TextStyler,
         *,
-        is_worst: Callable[[Hashable], bool] | None = None,
+        is_most_urgent: Callable[[Hashable], bool] | None = None,
         marked_keys: Container[Hashable] = (),
         clock: Callable[[], float],
         name: str | None = None,
@@ -129,23 +129,23 @@ class RowList(Widget, can_focus=True):
         self.empty_text = ""
         self.sorted_by = ""
         """The title of the column that has the sort indicator."""
-        self.wraps = False
+        self.wraps_text = False
         """Whether a long sentence continues on further lines instead of being cut."""
-        self._lines: list[tuple[int, int]] = []
+        self._line_map: list[tuple[int, int]] = []
         """For each visible line below the heading: the index of its row, and its line number within
         that row.
         """
         self.row_of = row_of
         self._columns_of = columns_of
         self._styler = styler
-        self._is_worst = is_worst
+        self._is_most_urgent = is_most_urgent
         self._marked_keys = marked_keys
         self._clock = clock
         self._last_input_at = self._row_shifted_at = -math.inf
-        self._is_moved = False
+        self._has_cursor_moved = False
         self._scroll_thumb = "┃" if styler.unicode else "#"
         self._ellipsis = "…" if styler.unicode else "~"
-        self._mark = "●" if styler.unicode else "*"
+        self._row_mark = "●" if styler.unicode else "*"
         self._sort_mark = "▾" if styler.unicode else "*"
         self._index = 0
         self._top_index = 0
@@ -168,7 +168,7 @@ class RowList(Widget, can_focus=True):
         """
         previous_key = self.key
         self.keys = keys
-        if not self._is_moved or previous_key is None:
+        if not self._has_cursor_moved or previous_key is None:
             self._index = self._most_urgent_index
             self._top_index = 0
         elif not (self._index < len(keys) and keys[self._index] == previous_key):
@@ -192,7 +192,7 @@ class RowList(Widget, can_focus=True):
     def is_order_frozen(self) -> bool:
         return self._clock() - self._last_input_at < ORDER_FREEZE_S
 
-    def has_jumped(self) -> bool:
+    def consume_row_shift(self) -> bool:
         """Return whether an update moved another row under the cursor too recently for the user to
         have noticed. Each such jump is reported only once.
         """
@@ -203,8 +203,8 @@ class RowList(Widget, can_focus=True):
     @property
     def _most_urgent_index(self) -> int:
         """The index of the most urgent row: the first, or the second if the first is a heading."""
-        is_worst = self._is_worst
-        return int(is_worst is not None and [*map(is_worst, self.keys[:2])] == [False, True])
+        is_urgent = self._is_most_urgent
+        return int(is_urgent is not None and [*map(is_urgent, self.keys[:2])] == [False, True])
 
     def select(self, key: Hashable) -> bool:
         """Move the cursor to the row with this key, and return whether it exists."""
@@ -224,9 +224,9 @@ class RowList(Widget, can_focus=True):
         self._map_lines()
         for y in range(self._last_size.height):
             if self._drawn_lines.get(y) != self._line_content(y):
-                self._repaint(y)
+                self._repaint_line(y)
 
-    def _repaint(self, y: int) -> None:
+    def _repaint_line(self, y: int) -> None:
         self.refresh(Region(0, y, self._last_size.width, 1))
 
     def lay_out(self) -> None:
@@ -240,12 +240,12 @@ class RowList(Widget, can_focus=True):
 
         while needed_width() > width and any(column.drop_rank for _, column in visible_columns):
             visible_columns.remove(max(visible_columns, key=lambda entry: entry[1].drop_rank))
-        spare = max(width - needed_width(), 0)
+        slack = max(width - needed_width(), 0)
         total_weight = sum(column.weight for _, column in visible_columns if not column.width)
         self._layout = []
         remaining_width = width
         for i, column in visible_columns:
-            cell_width = column.width or column.min_width + spare * column.weight // total_weight
+            cell_width = column.width or column.min_width + slack * column.weight // total_weight
             # Narrow a column at the pane's edge, so that its cells are cut with a mark.
             if remaining_width > 0:
                 self._layout.append((i, min(cell_width, remaining_width)))
@@ -261,7 +261,7 @@ class RowList(Widget, can_focus=True):
         """Return the cells of each line of a row. Continuation lines hold only the sentence."""
         cells = self.row_of(self.keys[index])
         prose_columns = [(i, width) for i, width in self._layout if self.columns[i].is_prose]
-        if not (self.wraps and cells and prose_columns):
+        if not (self.wraps_text and cells and prose_columns):
             return [cells]
         prose_index, width = prose_columns[0]
         text, tone = cells[prose_index]
@@ -272,7 +272,7 @@ class RowList(Widget, can_focus=True):
         ]
 
     def _height_of(self, index: int) -> int:
-        return len(self._lines_of(index)) if self.wraps else 1
+        return len(self._lines_of(index)) if self.wraps_text else 1
 
     def full_height(self, limit: int) -> int:
         """Return the lines needed for the heading and all rows, but at most `limit`."""
@@ -280,11 +280,11 @@ class RowList(Widget, can_focus=True):
 
     def _map_lines(self) -> None:
         """Assign the rows from the scroll position onwards to the visible lines."""
-        self._lines = []
+        self._line_map = []
         for index in range(self._top_index, len(self.keys)):
-            if len(self._lines) >= self._viewport_height:
+            if len(self._line_map) >= self._viewport_height:
                 break
-            self._lines += [(index, part) for part in range(self._height_of(index))]
+            self._line_map += [(index, line_index) for line_index in range(self._height_of(index))]
 
     def _top_to_show(self, last_index: int) -> int:
         """Return the smallest scroll position at which row `last_index` is completely visible."""
@@ -300,30 +300,30 @@ class RowList(Widget, can_focus=True):
         has_thumb = self._has_thumb(y)
         if y == 0 and self.keys:
             return True, self.sorted_by, has_thumb
-        if not 0 < y <= len(self._lines):
+        if not 0 < y <= len(self._line_map):
             return False, self.empty_text if y == 0 else "", has_thumb
-        index, part = self._lines[y - 1]
+        index, line_idx = self._line_map[y - 1]
         key, lines = self.keys[index], self._lines_of(index)
         highlight = (
             (_SELECTED_FOCUSED if self.has_focus else _SELECTED_UNFOCUSED) if key == self.key else 0
         )
-        gutter = (">" if highlight and not part else " ") + (
-            self._mark if key in self._marked_keys else " "
+        gutter = (">" if highlight and not line_idx else " ") + (
+            self._row_mark if key in self._marked_keys else " "
         )
         # The row may have become shorter since its lines were mapped.
-        return tuple(lines[part]) if part < len(lines) else (), highlight, has_thumb, gutter
+        return tuple(lines[line_idx]) if line_idx < len(lines) else (), highlight, has_thumb, gutter
 
     def _has_thumb(self, y: int) -> bool:
         """Return whether the scrollbar thumb covers line `y`."""
-        view, total = self._viewport_height, len(self.keys)
-        if y == 0 or total <= self._rows_in_view:
+        view_height, row_count = self._viewport_height, len(self.keys)
+        if y == 0 or row_count <= self._rows_in_view:
             return False
-        thumb_top = self._top_index * view // total
-        return thumb_top < y <= thumb_top + max(view * self._rows_in_view // total, 1)
+        thumb_top = self._top_index * view_height // row_count
+        return thumb_top < y <= thumb_top + max(view_height * self._rows_in_view // row_count, 1)
 
     @property
     def _rows_in_view(self) -> int:
-        return self._lines[-1][0] - self._top_index + 1 if self._lines else 0
+        return self._line_map[-1][0] - self._top_index + 1 if self._line_map else 0
 
     @property
     def _viewport_height(self) -> int:
@@ -333,14 +333,14 @@ class RowList(Widget, can_focus=True):
         content = self._drawn_lines[y] = self._line_content(y)
         base_style = self._base_style = self._base_style or self.rich_style
         match content:
-            case (tuple() as cells, int() as highlight, bool() as has_thumb, str() as edge):
+            case (tuple() as cells, int() as highlight, bool() as has_thumb, str() as gutter):
                 style = base_style
                 if highlight:
-                    style += self._styler.cursor(has_focus=highlight == _SELECTED_FOCUSED)
-                return self._strip(cells, style, edge, has_thumb=has_thumb)
+                    style += self._styler.cursor_style(has_focus=highlight == _SELECTED_FOCUSED)
+                return self._draw(cells, style, gutter, has_thumb=has_thumb)
             case (True, _, _):
                 cells = tuple((self._heading(column), "head") for column in self.columns)
-                return self._strip(cells, base_style, "  ", has_thumb=False)
+                return self._draw(cells, base_style, "  ", has_thumb=False)
             case (False, str() as text, bool() as has_thumb):
                 text = self._truncate(f"  {self._styler.displayable(text)}", self.size.width)
                 segments = [Segment(text, base_style + self._styler.style("dim"))]
@@ -351,8 +351,8 @@ class RowList(Widget, can_focus=True):
     def _heading(self, column: Column) -> str:
         return column.title + self._sort_mark * (column.title == self.sorted_by)
 
-    def _strip(self, cells: Sequence[Span], style: Style, mark: str, *, has_thumb: bool) -> Strip:
-        segments = [Segment(mark, style)]
+    def _draw(self, cells: Sequence[Span], style: Style, gutter: str, *, has_thumb: bool) -> Strip:
+        segments = [Segment(gutter, style)]
         used_width = 2
         for i, width in self._layout:
             text, tone = cells[i] if i < len(cells) else ("", "")
@@ -366,8 +366,8 @@ class RowList(Widget, can_focus=True):
             segments.append(Segment("  ", style))
             used_width += width + 2
         strip = Strip(segments, used_width).adjust_cell_length(self.size.width - 1, style)
-        edge = Segment(self._scroll_thumb if has_thumb else " ", style + self._styler.style("dim"))
-        return Strip([*strip, edge], self.size.width)
+        thumb = Segment(self._scroll_thumb if has_thumb else " ", style + self._styler.style("dim"))
+        return Strip([*strip, thumb], self.size.width)
 
     def _abbreviate(self, text: str, width: int) -> str:
         """Shorten a sentence so that less of its end is cut off.
@@ -401,7 +401,7 @@ class RowList(Widget, can_focus=True):
             return
         self.freeze_order()
         self._row_shifted_at = -math.inf
-        self._is_moved = True
+        self._has_cursor_moved = True
         self._index = max(0, min(index, len(self.keys) - 1))
         self.key = self.keys[self._index]
         self._scroll_to_cursor()
@@ -434,7 +434,7 @@ class RowList(Widget, can_focus=True):
         else:
             self._top_index = 0
             self._move_cursor_to(self._most_urgent_index)
-            self._is_moved = False
+            self._has_cursor_moved = False
 
     def action_pick(self) -> None:
         if self.key is not None:
@@ -444,7 +444,7 @@ class RowList(Widget, can_focus=True):
 
     def on_resize(self) -> None:
         self._last_size = self.size
-        if not self._is_moved:
+        if not self._has_cursor_moved:
             # Scroll to the top, because the first heading may have scrolled out of view while the
             # list was hidden.
             self._top_index = 0
@@ -464,9 +464,9 @@ class RowList(Widget, can_focus=True):
         self.set_reactive(RowList.has_focus, has_focus)
         if self.parent is not None:
             self.parent.post_message(parent_event)
-        for y, (index, _) in enumerate(self._lines, 1):
+        for y, (index, _) in enumerate(self._line_map, 1):
             if index == self._index:
-                self._repaint(y)
+                self._repaint_line(y)
 
     def on_click(self, event: Click) -> None:
         offset = event.get_content_offset(self)
@@ -476,16 +476,16 @@ class RowList(Widget, can_focus=True):
             if (column := self._column_at(offset.x)) is not None:
                 self.post_message(HeadingClicked(self, column.title))
             return
-        if offset.y <= len(self._lines):
-            self._move_cursor_to(self._lines[offset.y - 1][0])
+        if offset.y <= len(self._line_map):
+            self._move_cursor_to(self._line_map[offset.y - 1][0])
             if event.chain == 2:
                 self.action_pick()
 
     def _column_at(self, x: int) -> Column | None:
-        edge = 2
+        right_edge = 2
         for i, width in self._layout:
-            edge += width + 2
-            if x < edge:
+            right_edge += width + 2
+            if x < right_edge:
                 return self.columns[i]
         return None
 

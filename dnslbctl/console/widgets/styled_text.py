@@ -15,7 +15,7 @@ from dnslbctl.console.terminal.styles import TextStyler
 from dnslbctl.text.output import Line
 
 _VALUE_WIDTH_MIN = 20
-CLICK_ACTION = "go"
+CLICK_ACTION_KEY = "go"
 """The style metadata key that names the action to run when the text is clicked.
 
 Textual's own `@click` is not used, because it styles the text as a link.
@@ -28,7 +28,7 @@ class StyledText(Static):
     def __init__(self, styler: TextStyler, *, name: str | None = None, classes: str = "") -> None:
         super().__init__(id=name, classes=classes, markup=False)
         self._styler = styler
-        self._shown: Text | None = None
+        self._text: Text | None = None
         self._wrap_size = (0, 0)
         """The width at which the text was last wrapped, and the resulting number of lines."""
 
@@ -52,16 +52,16 @@ class StyledText(Static):
     def line_count(self) -> int:
         """The number of lines that the text takes at the widget's current width."""
         width = self.content_region.width
-        if self._shown is None or not width:
+        if self._text is None or not width:
             return 0
         if width == self._wrap_size[0]:
             return self._wrap_size[1]
-        return len(self._shown.wrap(self.app.console, width))
+        return len(self._text.wrap(self.app.console, width))
 
     def show_text(self, text: Text) -> None:
-        if text == self._shown and text.spans == (self._shown.spans if self._shown else None):
+        if text == self._text and text.spans == (self._text.spans if self._text else None):
             return
-        self._shown = text
+        self._text = text
         # A layout of the whole screen costs more than a repaint, so request one only if the size
         # changes.
         width = self.content_region.width
@@ -79,5 +79,5 @@ class StyledText(Static):
         return Strip([*strip.crop(0, end), mark], width)
 
     async def on_click(self, event: Click) -> None:
-        if (action := event.style.meta.get(CLICK_ACTION)) is not None:
+        if (action := event.style.meta.get(CLICK_ACTION_KEY)) is not None:
             await self.app.run_action(action, self.app)

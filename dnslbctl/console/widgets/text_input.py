@@ -6,7 +6,7 @@ from textual.binding import Binding
 from textual.events import Key
 from textual.widgets import Input
 
-_ACTIONS = {
+_ACTION_BY_KEY = {
     key: binding.action
     for binding in Input.BINDINGS
     if isinstance(binding, Binding)
@@ -26,7 +26,7 @@ class TextInput(Input):
         return f"({placeholder})" if placeholder and placeholder[0] != "(" else placeholder
 
     async def on_key(self, event: Key) -> None:
-        if (action := _ACTIONS.get(event.key)) is not None:
+        if (action := _ACTION_BY_KEY.get(event.key)) is not None:
             event.stop()
             event.prevent_default()
             await self.run_action(action)

@@ -111,8 +111,8 @@ async def test_member_certificates_complete_a_mutual_tls_handshake(pki: Path) ->
         assert errors == ["", ""]
     names = peer.certificate
     assert names is not None
-    assert names.why_not_member("fra-2") is None
-    assert names.why_not_member("fra-1") == (
+    assert names.member_problem("fra-2") is None
+    assert names.member_problem("fra-1") == (
         "the certificate is for member 'fra-2', not for 'fra-1'"
     )
 
@@ -127,7 +127,7 @@ async def test_other_roles_are_identified_and_cannot_act_as_members(pki: Path, r
     names = peer.certificate
     assert names is not None
     assert names == CertificateNames("fra-2", (), (f"urn:dnslb:role:{role}",))
-    assert names.why_not_member("fra-2") == (
+    assert names.member_problem("fra-2") == (
         f"the certificate of 'fra-2' has role {role}, but the role member is required"
     )
     _, _, client_error = await run_handshake(server_context(other_files), client_context(member))
@@ -259,7 +259,9 @@ def test_certificate_lifetime_has_a_default_and_is_capped_by_the_ca(tmp_path: Pa
     authority = CertificateAuthority(tmp_path, now)
     assert days_until_expiry(authority.issue_to_files(CertificateRequest("a", "agent")), now) == 825
     assert (
-        days_until_expiry(authority.issue_to_files(CertificateRequest("b", "agent", days=7)), now)
+        days_until_expiry(
+            authority.issue_to_files(CertificateRequest("b", "agent", valid_days=7)), now
+        )
         == 7
     )
     # None outlives its CA.
@@ -277,7 +279,7 @@ def test_certificate_lifetime_has_a_default_and_is_capped_by_the_ca(tmp_path: Pa
         DnslbError, match="--days 101 exceeds the lifetime of the CA, which expires on 20"
     ):
         CertificateAuthority(tmp_path, later_wall).issue_to_files(
-            CertificateRequest("d", "agent", days=101)
+            CertificateRequest("d", "agent", valid_days=101)
         )
 
 

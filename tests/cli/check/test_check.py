@@ -164,7 +164,7 @@ def test_probe_of_an_unresponsive_endpoint_times_out(
     """The endpoint accepts the connection, and sends nothing."""
     monkeypatch.setattr(endpoint_trial, "CHECK_S_MAX", 0.2)
     # Loading the CA certificates could use up the time limit before the check starts.
-    monkeypatch.setattr(TrustStore, "prepare", AsyncMock())
+    monkeypatch.setattr(TrustStore, "reload_cas", AsyncMock())
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
         argv = configure(file, f"http://127.0.0.1:{port}")

@@ -13,7 +13,7 @@ from dnslb.cli.check import endpoints
 from dnslb.model.balancers.auto_checks import is_options_check
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
-from dnslb.sources.prober.result import SUCCESS, CheckResult
+from dnslb.sources.prober.result import PASS_RESULT, CheckResult
 from tests.config.loading import Loader
 from tests.sources.prober.endpoints import responder, run_endpoint, tls_context
 
@@ -25,7 +25,7 @@ Check = Callable[[str, Callable[[Monitor], Reason | None]], list[str]]
 def check(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Check:
     def check(table: str, failure_of: Callable[[Monitor], Reason | None]) -> list[str]:
         async def check_once(monitor: Monitor, context: object) -> CheckResult:
-            return CheckResult(False, reason) if (reason := failure_of(monitor)) else SUCCESS
+            return CheckResult(False, reason) if (reason := failure_of(monitor)) else PASS_RESULT
 
         monkeypatch.setattr(endpoints, "check_once", check_once)
         config = Loader(tmp_path).load(f'[lb."www.example.org"]\n{table}')

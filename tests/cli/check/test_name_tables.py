@@ -63,7 +63,7 @@ def test_declared_name_that_named_would_reject_is_only_a_warning(check, tmp_path
 
 
 def test_kubernetes_source_requires_the_package(check, monkeypatch):
-    monkeypatch.setattr(session, "is_installed", lambda: False)
+    monkeypatch.setattr(session, "is_kubernetes_installed", lambda: False)
     result = check(source="k8s://*/ingresses?check=tcp:80")
     assert [error["place"] for error in result["errors"]] == [TABLE]
     assert result["warnings"] == []

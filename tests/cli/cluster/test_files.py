@@ -81,7 +81,7 @@ headers = { X-Key = "env:INTERN_KEY" }
         (workdir / name).unlink()
     run_cluster("join", "a.dnslb", "-dir", "there")
     config = load_config(["-cfg", str(workdir / "there/dnslb.toml")], {})
-    http = config.loadbalancers[1].configured[0].monitor.http
+    http = config.loadbalancers[1].configured_endpoints[0].monitor.http
     assert http is not None
     assert http.ca is not None
     assert {value.value for _, value in http.headers} == {"Bearer t0ken", "k3y"}

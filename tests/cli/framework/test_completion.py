@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.cli.framework.completion import candidates
+from dnslb.cli.framework.completion import completion_candidates
 from dnslb.cli.main import run
 from tests.patience import WAIT_TIMEOUT_S
 
@@ -39,7 +39,9 @@ from tests.patience import WAIT_TIMEOUT_S
     ],
 )
 def test_candidates_match_the_command_line(line: str, completions: str) -> None:
-    assert [item.partition("\t")[0] for item in candidates(line.split(" "))] == completions.split()
+    assert [
+        item.partition("\t")[0] for item in completion_candidates(line.split(" "))
+    ] == completions.split()
 
 
 def test_bash_completes_commands_values_and_files(

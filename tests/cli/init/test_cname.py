@@ -11,7 +11,7 @@ from dnslb.cli.init.survey import SurveyedName, probe_names
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks.web import http
-from dnslb.sources.prober.result import REFUSED, SUCCESS, CheckResult
+from dnslb.sources.prober.result import PASS_RESULT, REFUSED, CheckResult
 from tests.cli.init.sample_data import LOCATION
 from tests.config.loading import Loader
 from tests.sources.prober import endpoints
@@ -40,14 +40,14 @@ async def generate_config(
 @pytest.mark.parametrize(
     ("port", "results", "url", "expect"),
     [
-        (0, {"https": SUCCESS}, f"https://{ALIAS}.:443/", (200, 299)),
+        (0, {"https": PASS_RESULT}, f"https://{ALIAS}.:443/", (200, 299)),
         (
             0,
             {"https": PORT_CLOSED, "http": status(401)},
             f"http://{ALIAS}.:80/",
             (200, 299, 401, 401),
         ),
-        (5432, {"tcp": SUCCESS}, f"tcp://{ALIAS}.:5432", (200, 299)),
+        (5432, {"tcp": PASS_RESULT}, f"tcp://{ALIAS}.:5432", (200, 299)),
     ],
 )
 async def test_cname_becomes_a_load_balancer_with_its_current_target(
@@ -64,7 +64,7 @@ async def test_cname_becomes_a_load_balancer_with_its_current_target(
 
 async def test_path_on_another_port_is_checked_over_http(monkeypatch):
     async def check_once(monitor: Monitor, _context: object) -> CheckResult:
-        return SUCCESS if (monitor.protocol, monitor.port) == ("http", 8080) else status(400)
+        return PASS_RESULT if (monitor.protocol, monitor.port) == ("http", 8080) else status(400)
 
     monkeypatch.setattr(cname_probe, "check_once", check_once)
     assert await cname_probe.probe_target(NAME, ALIAS, 8080, "/up") == (

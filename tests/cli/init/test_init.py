@@ -18,7 +18,7 @@ from dnslb.cli.init.dns_queries import ExistingRecords
 from dnslb.cli.init.hosted_services import DNS_SERVICES, detect_hosted_service
 from dnslb.cli.init.main import run
 from dnslb.cli.init.name_servers.local_servers import LocalNameServers
-from dnslb.cli.init.probes.application_check import ApplicationCheck, Evidence
+from dnslb.cli.init.probes.application_check import ApplicationCheck, Exchange
 from dnslb.cli.init.probes.web_probe import WebProbeResult
 from dnslb.cli.init.render import render_config
 from dnslb.cli.init.survey import SurveyedName
@@ -100,12 +100,12 @@ def test_name_with_paths_gets_a_table_after_the_plain_names() -> None:
     plain_site = surveyed_name("www.example.org", DetectionResult("http", A, 200))
     assert plain_site.web is not None
     check = ApplicationCheck(
-        Evidence("GET", "/up", ClientResponse(200, {}, b"")),
-        Evidence("OPTIONS", "/", ClientResponse(405, {}, b"")),
+        Exchange("GET", "/up", ClientResponse(200, {}, b"")),
+        Exchange("OPTIONS", "/", ClientResponse(405, {}, b"")),
         is_rate_limited=True,
     )
     sites = [
-        replace(plain_site, name="app.example.org", web=replace(plain_site.web, application=check)),
+        replace(plain_site, name="app.example.org", web=replace(plain_site.web, app_check=check)),
         replace(plain_site, name="api.example.org", path="/ready"),
         SurveyedName("new.example.org", LOCATION, ExistingRecords(), path="/ready"),
         plain_site,
@@ -159,7 +159,7 @@ def test_zones_that_need_different_providers_are_refused(monkeypatch: pytest.Mon
     async def fake_find_location(name: str, *arguments: object) -> ZoneLocation:
         zone = name.partition(".")[2]
         settings = {**BIND_SETTINGS, "bind-key-file": f"/{zone}"}
-        hosted_by = LOCATION.hosted_by if zone == "a.example" else "Cloudflare"
+        hosted_by = LOCATION.host_label if zone == "a.example" else "Cloudflare"
         return ZoneLocation(zone, hosted_by, settings=settings)
 
     monkeypatch.setattr(survey, "find_location", fake_find_location)

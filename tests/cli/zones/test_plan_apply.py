@@ -14,9 +14,9 @@ import trio
 
 from dnslb.cli.zones import plan, plan_apply
 from dnslb.cli.zones.plan_apply import (
-    apply_advice,
     apply_plan,
     explain_plan_difference,
+    fetch_apply_advice,
     net_changes,
     plan_id,
     validate_plan_id,
@@ -32,7 +32,7 @@ from dnslb.model.election.cluster import ClusterView
 from dnslb.model.operator_commands import Approval, Command, CommandReply, OperatorState, Pause
 from dnslb.model.views.status import ChangeView, Status
 from dnslb.net.clock import FakeClock
-from dnslb.net.listeners import open_unix
+from dnslb.net.listeners import open_unix_listener
 from tests.doubles.operations import (
     INSTANCE_INFO,
     NOW_WALL,
@@ -90,7 +90,7 @@ async def running_daemon(
     server = ControlServer(
         ControlHandlers(daemon, daemon, INSTANCE_INFO, FakeClock()), on_error=errors.append
     )
-    listener = await open_unix(directory / "s")
+    listener = await open_unix_listener(directory / "s")
     async with trio.open_nursery() as nursery:
         await nursery.start(lambda **kwargs: server.serve([listener], **kwargs))
         yield daemon
@@ -215,7 +215,7 @@ async def test_apply_without_a_running_daemon_is_an_error(tmp_path: Path) -> Non
     config = make_config(tmp_path / "s")
     with pytest.raises(LocalError, match=r"dnslb is not running \(.* socket .*\); start it"):
         await apply_plan(config, plan_id_of(HELD_CHANGE))
-    assert await apply_advice(config, net_changes([change_message(HELD_CHANGE)])) is None
+    assert await fetch_apply_advice(config, net_changes([change_message(HELD_CHANGE)])) is None
 
 
 @pytest.mark.parametrize("text", ["", "c0ffee01", "C0FFEE01C0FF", "c0ffee01c0ff0"])
@@ -232,19 +232,19 @@ async def test_advice_depends_on_the_state_of_the_daemon(tmp_path: Path) -> None
     )
     async with running_daemon(tmp_path, make_status(WWW, changes=(HELD_CHANGE,))) as daemon:
         assert f"with --apply {plan_id(local_changes)}" in (
-            await apply_advice(same_config, local_changes) or ""
+            await fetch_apply_advice(same_config, local_changes) or ""
         )
         daemon.set_status(replace(daemon.status.value, operator=paused_state("")))
         assert "to resume them, run dnslbctl resume" in (
-            await apply_advice(same_config, local_changes) or ""
+            await fetch_apply_advice(same_config, local_changes) or ""
         )
         pending_change = replace(HELD_CHANGE, state="pending")
         daemon.set_status(make_status(WWW, changes=(pending_change,)))
         assert "applies these changes automatically" in (
-            await apply_advice(same_config, local_changes) or ""
+            await fetch_apply_advice(same_config, local_changes) or ""
         )
         daemon.set_status(replace(daemon.status.value, changes=()))
-        assert "dnslbctl reload" in (await apply_advice(other_config, local_changes) or "")
+        assert "dnslbctl reload" in (await fetch_apply_advice(other_config, local_changes) or "")
         assert "dnslbctl why www.example.org" in await explain_plan_difference(
             same_config, local_changes, ()
         )

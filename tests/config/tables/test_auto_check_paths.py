@@ -6,7 +6,12 @@ import pytest
 
 from dnslb.config.digests import digest_parts
 from dnslb.decide.changes.active_config import load_balancer_digests
-from dnslb.model.balancers.auto_checks import PAGE, AutoCheck, StoredAutoCheck, with_auto_checks
+from dnslb.model.balancers.auto_checks import (
+    OK_RANGES,
+    AutoCheck,
+    StoredAutoCheck,
+    with_auto_checks,
+)
 from dnslb.model.checks.monitor import Monitor
 from tests.config.loading import Loader
 
@@ -28,7 +33,7 @@ def test_path_keeps_the_published_name_and_the_interval(loader: Loader) -> None:
 
 def test_path_does_not_inherit_what_was_accepted_for_the_front_page(loader: Loader) -> None:
     auto_check = AutoCheck("https", 443, 404, "https://login.example.org")
-    assert monitors(loader, 'path = "/health"', auto_check)[0].expect == PAGE
+    assert monitors(loader, 'path = "/health"', auto_check)[0].expect == OK_RANGES
 
 
 def test_options_request_has_the_headers_but_not_the_body_of_the_page_check(loader: Loader) -> None:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dnslb.cli.check.zone_files import unservable_names
+from dnslb.cli.check.zone_files import unservable_lbs
 from dnslb.config.tables.table_keys import LB_KEYS, LbKey
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
 from dnslb.model.balancers.merge_discovered_endpoints import Target, with_discovered_endpoints
@@ -101,7 +101,7 @@ def test_apex_of_a_zone_file_is_an_error(loader: Loader):
     config = loader.load(
         f'provider = "file"\nfile-dir = "{loader.directory}"\n{TABLE_HEADER}{ONE_ENDPOINT}'
     )
-    ((_, error),) = unservable_names(config)
+    ((_, error),) = unservable_lbs(config)
     assert "is the apex of its zone" in error
 
 

@@ -77,7 +77,7 @@ def test_exec_check_that_cannot_run_gives_a_warning(loader: Loader) -> None:
 def test_exec_endpoint_with_host_name_becomes_a_discovery_source(loader: Loader, port: str) -> None:
     toml = lb_toml(f'"exec://mail.example.org{port}/bin/true {{host}} -f a@example.org"')
     (lb,) = loader.load(toml).loadbalancers
-    (pattern,) = lb.configured
+    (pattern,) = lb.configured_endpoints
     assert lb.sources[0].place == "mail.example.org"
     assert pattern.monitor.path == "/bin/true {host} -f a@example.org"
 

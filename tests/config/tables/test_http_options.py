@@ -7,7 +7,7 @@ import re
 import pytest
 import trustme
 
-from dnslb.config.tables.http_options import HEADERS
+from dnslb.config.tables.http_options import HEADERS_KIND
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from tests.config.loading import Loader
 from tests.tidy import ROOT
@@ -48,7 +48,7 @@ def test_example_in_the_health_check_guide_loads(loader: Loader) -> None:
         ("headers = 5", ".headers: expected a list, found 5"),
         (
             "headers = { X = 5 }",
-            f".headers: expected {HEADERS.expected}, found 5",
+            f".headers: expected {HEADERS_KIND.expected}, found 5",
         ),
         ('headers = { "A B" = "x" }', ".headers: 'A B' is not a valid header name"),
         (

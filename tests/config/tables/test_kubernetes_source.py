@@ -32,7 +32,7 @@ SECRET = "eyJhbGciOiJSUzI1NiJ9"
         ),
         (
             "k8s://nodes?check=tcp:1&check-address=external&context=arn:aws:eks/a@b",
-            KubernetesSource("nodes", checks_external=True, context="arn:aws:eks/a@b"),
+            KubernetesSource("nodes", checks_external_ip=True, context="arn:aws:eks/a@b"),
             "tcp://0.0.0.0:1",
         ),
         (

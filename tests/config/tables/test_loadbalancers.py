@@ -532,7 +532,7 @@ def test_flags_after_the_endpoint_limit_are_not_parsed(
     monkeypatch.setattr(loadbalancers, "ENDPOINTS_MAX", 2)
     flags = [f"--lb=x{i}.example=tcp://192.0.2.1:1" for i in range(3)]
     with pytest.raises(ConfigProblems) as raised:
-        load_config(["--election=singleton", *flags, "--lb=invalid"], {}, at_start=at_start)
+        load_config(["--election=singleton", *flags, "--lb=invalid"], {}, is_startup=at_start)
     assert str(raised.value) == "more than 2 endpoints are configured"
 
 
@@ -598,7 +598,7 @@ def test_error_at_startup_disables_only_its_own_load_balancer(loader: Loader) ->
     )
     loader.file.write_text("".join((invalid_tables[0], valid_table, *invalid_tables[1:])))
     argv = ["-cfg", str(loader.file), *MINIMAL_ARGV]
-    config = load_config(argv, {}, at_start=True)
+    config = load_config(argv, {}, is_startup=True)
     faults = {lb.name: lb.fault for lb in config.loadbalancers if lb.fault}
     assert list(faults) == [f"{name}.example.org" for name in "abcd"]
     assert [lb.name for lb in config.loadbalancers if lb.endpoints] == ["www.example.org"]
@@ -621,7 +621,7 @@ def test_errors_outside_load_balancers_prevent_startup(loader: Loader, toml: str
     argv = ["-cfg", str(loader.file), *MINIMAL_ARGV]
     assert loader.problems(argv=argv)
     with pytest.raises(ConfigProblems):
-        load_config(argv, {}, at_start=True)
+        load_config(argv, {}, is_startup=True)
 
 
 def test_likely_unintended_endpoints_give_warnings_with_a_fix(loader: Loader) -> None:

@@ -21,7 +21,7 @@ def test_table_gives_a_template_and_its_limits(loader):
     (table,) = config.name_tables
     (template,) = table.templates
     assert (table.domain, table.names_max, table.delete_after_s) == ("apps.example.org", 5, 3600)
-    assert table.places == ("k8s://*/httproutes?selector=a%3Db&site=ams", "/names.json")
+    assert table.sources == ("k8s://*/httproutes?selector=a%3Db&site=ams", "/names.json")
     assert (template.policy.ttl, template.sources[0].patterns[0].priority) == (30, 1)
     assert config.loadbalancers == ()
     assert not any("no load balancer" in warning for warning in config.warnings)
@@ -66,7 +66,7 @@ def test_error_at_startup_marks_only_its_table_as_faulty(loader):
     loader.file.write_text(
         f'{TABLE_HEADER}{FROM_LINE}max-names = 0\n[lb]\n"www.example.org" = ["192.0.2.1"]'
     )
-    config = load_config(["-cfg", str(loader.file), *MINIMAL_ARGV], {}, at_start=True)
+    config = load_config(["-cfg", str(loader.file), *MINIMAL_ARGV], {}, is_startup=True)
     assert [bool(lb.fault) for lb in config.lbs_and_templates] == [False, True]
 
 

@@ -83,14 +83,14 @@ def test_typical_webhook_urls_are_accepted(loader: Loader, url: str) -> None:
     config = loader.load(f'[notify]\nwebhook = "{url}"\nheartbeat = "{url}"')
     assert config.notify is not None
     host = "a.example.org:8443" if ":8443" in url else "a.example.org"
-    assert config.notify.receiver == f"the webhook at {host}"
-    assert config.notify.heartbeat_receiver == f"the heartbeat at {host}"
+    assert config.notify.receiver_description == f"the webhook at {host}"
+    assert config.notify.heartbeat_description == f"the heartbeat at {host}"
 
 
 def test_password_with_an_unescaped_slash_is_not_shown_as_a_port(loader: Loader) -> None:
     config = loader.load('[notify]\nwebhook = "https://kim:4711/x@a.example.org"')
     assert config.notify is not None
-    assert "4711" not in config.notify.receiver
+    assert "4711" not in config.notify.receiver_description
 
 
 def test_webhook_url_is_treated_as_a_secret(loader: Loader) -> None:
@@ -100,7 +100,7 @@ def test_webhook_url_is_treated_as_a_secret(loader: Loader) -> None:
     )
     config = loader.load(table, environ={"HOOK": "https://a.example.org/s3cret?t=1"})
     assert config.notify is not None
-    assert config.notify.receiver == "the webhook at a.example.org"
+    assert config.notify.receiver_description == "the webhook at a.example.org"
     assert config.notify.key is not None
     assert set(config.notify.secrets) <= set(config.secrets)
     assert "s3cret" not in repr(config)

@@ -112,7 +112,7 @@ def test_per_provider_addresses_require_provider_tables(loader: Loader) -> None:
 def test_error_at_startup_freezes_the_name_in_every_view(loader: Loader, tables: str) -> None:
     lbs = '[lb]\n"a.example.org" = ["tcp://192.0.2.1"]\n"b.example.org" = ["tcp://192.0.2.1:1"]\n'
     loader.file.write_text(tables + lbs)
-    config = load_config(["-cfg", str(loader.file), *MINIMAL_ARGV], {}, at_start=True)
+    config = load_config(["-cfg", str(loader.file), *MINIMAL_ARGV], {}, is_startup=True)
     faulty_names = [lb.name for lb in config.loadbalancers if lb.fault]
     assert faulty_names == ["a.example.org@inside", "a.example.org@outside"]
     assert len(config.lb_errors) == 1
@@ -168,7 +168,7 @@ def test_each_view_may_have_a_file_of_its_own(loader: Loader, tables: str) -> No
         file: tuple(entry.target for entry in parse_targets(file, group % address))
         for file, address in (("/in.json", "10.0.0.1"), ("/out.json", "192.0.2.1"))
     }
-    settings = config.to_settings().with_discovered(targets, {})
+    settings = config.to_settings().with_discovery(targets, {})
     assert {lb.name: lb.addresses for lb in settings.loadbalancers} == {
         "www.example.org@inside": ("10.0.0.1",),
         "www.example.org@outside": ("192.0.2.1",),

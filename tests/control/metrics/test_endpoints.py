@@ -8,8 +8,8 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from dnslb.control.metrics.endpoint_availability import ENDPOINTS_MAX, EndpointTally
-from dnslb.control.metrics.families import Counters, families
+from dnslb.control.metrics.endpoint_availability import ENDPOINTS_MAX, AvailabilityTracker
+from dnslb.control.metrics.families import Counters, collect_metrics
 from dnslb.daemon.observe.metrics_observer import MetricsObserver
 from dnslb.model.views.status import LoadBalancerView
 from tests.control.metrics.samples import BUILD_INFO, samples_of
@@ -23,7 +23,7 @@ class Daemon:
     """Shows one status after the other."""
 
     def __init__(self, enabled: bool | None = None) -> None:
-        self.counters = Counters(endpoints=EndpointTally(enabled))
+        self.counters = Counters(endpoint_tracker=AvailabilityTracker(enabled))
         self._observer = MetricsObserver(self.counters)
         self._now = NOW
 
@@ -32,11 +32,13 @@ class Daemon:
         status = replace(make_status(*views), at=self._now, changes=changes)
         self._observer.record_status(status)
         await wait_all_tasks_blocked()
-        self._now = self._now.later(seconds)
+        self._now = self._now.advanced_by(seconds)
         self.status = replace(status, at=self._now)
 
     def metric_values(self, metric: str) -> dict[str, float]:
-        metrics = families(self.status, SINGLETON_CLUSTER, self.counters, BUILD_INFO, self._now)
+        metrics = collect_metrics(
+            self.status, SINGLETON_CLUSTER, self.counters, BUILD_INFO, self._now
+        )
         samples = samples_of("".join(family.text() for family in metrics))
         series = samples.get(f"dnslb_endpoint_{metric}", {})
         return {address: value for (_, _, address), value in series.items()}
@@ -45,7 +47,7 @@ class Daemon:
 @pytest.fixture
 async def daemon(nursery) -> Daemon:
     instance = Daemon()
-    nursery.start_soon(instance.counters.endpoints.run)
+    nursery.start_soon(instance.counters.endpoint_tracker.run)
     return instance
 
 

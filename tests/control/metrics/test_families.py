@@ -8,15 +8,15 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.control.metrics.endpoint_availability import EndpointTally
+from dnslb.control.metrics.endpoint_availability import AvailabilityTracker
 from dnslb.control.metrics.exposition import Histogram
 from dnslb.control.metrics.families import (
     SYNC_MS_BOUNDS,
     CheckCounters,
     Counters,
     by_label,
+    collect_metrics,
     counter_total,
-    families,
 )
 from dnslb.model.dns.records import ServerLag
 from dnslb.model.election.cluster import ClusterView
@@ -85,7 +85,7 @@ def metrics_text(
     status: Status = STATUS, cluster: ClusterView = SINGLETON_CLUSTER, **kwargs: object
 ) -> str:
     counters = Counters(**kwargs)  # type: ignore[arg-type]
-    return "".join(f.text() for f in families(status, cluster, counters, BUILD_INFO, NOW))
+    return "".join(f.text() for f in collect_metrics(status, cluster, counters, BUILD_INFO, NOW))
 
 
 @pytest.mark.parametrize("name", LEGACY_METRICS)
@@ -113,7 +113,7 @@ def test_names_are_unique_and_new_metrics_have_dnslb_prefix() -> None:
 
 
 def test_legacy_metrics_have_expected_values() -> None:
-    samples = samples_of(metrics_text(etcd_errors=2, faults=1))
+    samples = samples_of(metrics_text(etcd_errors=2, exception_count=1))
     assert samples["general_errors_total"] == {(): 3 + 1 + 5 + 2 + 1}
     assert samples["dnscontroller_errors_dns"] == {(): 4}
     assert samples["dnscontroller_lb_updates_total"] == {(): 6}
@@ -177,8 +177,8 @@ def test_per_endpoint_series_appear_only_below_limit_or_if_enabled() -> None:
         (None, large_lbs, None),
         (True, large_lbs, endpoint_series),
     ):
-        counters = Counters(endpoints=EndpointTally(enabled))
-        metrics = families(
+        counters = Counters(endpoint_tracker=AvailabilityTracker(enabled))
+        metrics = collect_metrics(
             replace(status, loadbalancers=loadbalancers),
             SINGLETON_CLUSTER,
             counters,
@@ -272,13 +272,15 @@ def test_pause_and_closed_gate_are_exported() -> None:
 
 def test_daemon_counters_are_exported() -> None:
     counters = Counters()
-    counters.count_stall(0.5)
-    counters.count_stall(0.2)
+    counters.record_stall(0.5)
+    counters.record_stall(0.2)
     counters.refused_clients[("control", "body_size")] += 2
     counters.dns_sync_ms.observe(30)
     counters.decided_to_applied_s.observe(0.004)
     counters.checks = lambda: CheckCounters(started=90, missed=8, idle_connections=7)
-    text = "".join(f.text() for f in families(STATUS, SINGLETON_CLUSTER, counters, BUILD_INFO, NOW))
+    text = "".join(
+        f.text() for f in collect_metrics(STATUS, SINGLETON_CLUSTER, counters, BUILD_INFO, NOW)
+    )
     samples = samples_of(text)
     assert samples["dnslb_loop_stalls_total"] == {(): 4}
     assert samples["dnslb_loop_stall_seconds_max"] == {(): 0.5}
@@ -306,8 +308,8 @@ def test_the_reference_lists_every_metric_with_its_type_and_labels() -> None:
         if len(cells) == 4 and cells[0].startswith("`"):
             rows[cells[0].strip("`")] = (cells[1], cells[2].replace("`", ""))
     exported_metrics = {}
-    for family in families(STATUS, SINGLETON_CLUSTER, Counters(), BUILD_INFO, NOW):
+    for family in collect_metrics(STATUS, SINGLETON_CLUSTER, Counters(), BUILD_INFO, NOW):
         kind = "histogram" if isinstance(family, Histogram) else family.kind
-        labels = () if isinstance(family, Histogram) else family.labels
+        labels = () if isinstance(family, Histogram) else family.label_names
         exported_metrics[family.name] = (kind, ", ".join(labels))
     assert rows == exported_metrics

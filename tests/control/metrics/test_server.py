@@ -16,7 +16,7 @@ from dnslb.model.election.lease import Lease
 from dnslb.net.clock import FakeClock
 from dnslb.net.http.messages import Handler, HttpError, ServerRequest
 from dnslb.net.http.server import HttpServer
-from dnslb.net.listeners import bound_port, open_tcp
+from dnslb.net.listeners import bound_port, open_tcp_listeners
 from tests.doubles.operations import NOW, SINGLETON_CLUSTER, FakeOperations, ep, lb, make_status
 
 STATUS = make_status(lb("a.example.org", ep("tcp://192.0.2.1:80")))
@@ -103,7 +103,7 @@ async def test_metrics_and_healthz_are_served_over_tcp() -> None:
     daemon = Daemon()
     errors: list[Exception] = []
     server = HttpServer(daemon.handler, limits=HTTP_LIMITS, on_error=errors.append)
-    listeners = await open_tcp(0)
+    listeners = await open_tcp_listeners(0)
     port = bound_port(listeners[0])
 
     async def send_request(data: bytes) -> bytes:

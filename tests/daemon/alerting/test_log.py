@@ -21,7 +21,7 @@ from dnslb.daemon.alerting.log_throttle import (
     AlertChanges,
 )
 from dnslb.daemon.notify.incidents import IncidentLog
-from dnslb.daemon.notify.problems import problems_in
+from dnslb.daemon.notify.problems import problems_by_key
 from dnslb.daemon.observe.event_log import EventLog
 from dnslb.daemon.observe.logs import set_up_logging
 from dnslb.decide.controller import Controller
@@ -150,7 +150,7 @@ def test_outage_title_omits_a_name_that_is_only_degraded() -> None:
     incidents = IncidentLog((), Now(0, 0, 0))
     for second in range(10):
         incidents.update(
-            problems_in(replace(alert_log.status, attention=alerts)), Now(second, 0, 0)
+            problems_by_key(replace(alert_log.status, attention=alerts)), Now(second, 0, 0)
         )
     assert [incident.title for incident in incidents.incidents] == [f"outage ({WWW})"]
     alert_log.status = replace(alert_log.status, loadbalancers={WWW: lb(WWW), API: lb(API)})
@@ -158,7 +158,7 @@ def test_outage_title_omits_a_name_that_is_only_degraded() -> None:
 
 
 def test_recovery_of_a_name_that_dns_does_not_serve_resolves_its_alert() -> None:
-    view = lb(WWW, ep("http://192.0.2.1:80"), state="unknown", unserved=True)
+    view = lb(WWW, ep("http://192.0.2.1:80"), state="unknown", is_unserved=True)
     alert_log = AlertLogHarness(loadbalancers={WWW: view})
     alert_log.publish(alert("critical", "all-down"))
     assert summaries(alert_log.publish()) == [f"info alert resolved: all endpoints down ({WWW})"]

@@ -9,7 +9,7 @@ import pytest
 
 from dnslb.advice.service_checks import POSTGRES_POOLER_ADVICE
 from dnslb.cli.check.endpoints import check_endpoints_once
-from dnslb.daemon.alerting.shallow_service_check_alerts import ServiceCheckNotices
+from dnslb.daemon.alerting.shallow_service_check_alerts import ServiceCheckAlerts
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason
@@ -22,7 +22,7 @@ from tests.sources.prober.checks.services.scripted_servers import MYSQL_GREETING
 
 def test_notice_lasts_while_any_agent_only_connects() -> None:
     alerts = Mock(Alerts)
-    notices, agents = ServiceCheckNotices(alerts), ("a", "b")
+    notices, agents = ServiceCheckAlerts(alerts), ("a", "b")
     monitors = MonitorList((Monitor("tcp", "192.0.2.1", 6379, service="redis"),))
     limited = Report(
         agent="a",
@@ -56,7 +56,7 @@ async def test_dnslb_check_does_not_count_a_closed_connection_as_healthy() -> No
         monitor = Monitor("tcp", "127.0.0.1", port, service="redis")
         lb = LoadBalancer("db.example.org", (Endpoint(monitor, monitor.host),))
         summary = await check_endpoints_once([lb])
-    assert (summary.healthy, summary.connect_only, summary.tried) == (0, 1, 1)
+    assert (summary.n_up, summary.n_connect_only, summary.n_run) == (0, 1, 1)
 
 
 @pytest.mark.parametrize("is_pooler", [True, False])

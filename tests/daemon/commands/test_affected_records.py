@@ -68,8 +68,8 @@ class DrainWaiter:
         """Return why the wait fails, or else its remaining seconds if they are known."""
         status = self.sim.status
         wait_args = (status, self.command, with_wait_names(status, self.command, self.response))
-        done_wall = waiting.effective_wall(*wait_args, self.began_wall)
-        return waiting.why_blocked(*wait_args) or (done_wall and done_wall - self.sim.now.wall)
+        done_wall = waiting.effective_at_wall(*wait_args, self.began_wall)
+        return waiting.blocking_reason(*wait_args) or (done_wall and done_wall - self.sim.now.wall)
 
 
 @pytest.mark.parametrize("lbs", [[ONE_ADDRESS_LB], []], ids=["address removed", "name removed"])

@@ -8,7 +8,12 @@ from dataclasses import replace
 import pytest
 
 from dnslb.api.alert_kinds import Kind
-from dnslb.daemon.commands.outcome import describe_result, is_settled, is_sync_clean, why_held
+from dnslb.daemon.commands.outcome import (
+    describe_result,
+    held_change_reason,
+    is_settled,
+    is_sync_clean,
+)
 from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.decide.status.zone_view import TRANSIENT_BLOCK_TEXTS
 from dnslb.model.operator_commands import Command
@@ -281,8 +286,8 @@ def test_resume_lists_the_changes_that_will_be_written() -> None:
 
 def test_rejected_change_is_not_described_as_held_for_approval() -> None:
     held_change = change("722ada1f", state="held")
-    assert why_held(held_change).startswith("change 722ada1f is held for approval")
-    assert why_held(replace(held_change, dropped=True)).startswith(
+    assert held_change_reason(held_change).startswith("change 722ada1f is held for approval")
+    assert held_change_reason(replace(held_change, dropped=True)).startswith(
         "an operator rejected change 722ada1f"
     )
 

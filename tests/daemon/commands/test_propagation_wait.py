@@ -7,10 +7,10 @@ from dataclasses import replace
 import pytest
 
 from dnslb.daemon.commands.propagation_wait import (
+    blocking_reason,
     describe_propagation,
-    effective_wall,
-    why_blocked,
-    why_too_late,
+    effective_at_wall,
+    too_late_error,
 )
 from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.decide.status.change_history import FINISHED_CHANGES_MAX
@@ -44,7 +44,7 @@ def drained_status(
 
 
 def wait_end_wall(status: Status) -> float | None:
-    return effective_wall(status, DRAIN, RESPONSE, START_WALL)
+    return effective_at_wall(status, DRAIN, RESPONSE, START_WALL)
 
 
 def test_drain_wait_ends_when_cached_responses_have_expired() -> None:
@@ -65,7 +65,8 @@ def test_drain_wait_ends_when_cached_responses_have_expired() -> None:
 
 def test_drain_of_a_proxied_name_waits_for_the_proxy_and_not_for_the_ttl() -> None:
     status = drained_status(
-        CONFIRMED_CHANGE, zones={"example.org": replace(VERIFIED_ZONE, proxied=frozenset({WWW}))}
+        CONFIRMED_CHANGE,
+        zones={"example.org": replace(VERIFIED_ZONE, proxied_lbs=frozenset({WWW}))},
     )
     assert wait_end_wall(status) == NOW_WALL
     (line,) = describe_propagation(status, DRAIN, RESPONSE)
@@ -82,9 +83,9 @@ def test_without_verification_ttl_counts_from_the_write() -> None:
     applied = replace(WITHDRAWAL, state="applied")
     unseen = drained_status(applied, zones={"example.org": unverified_zone})
     assert wait_end_wall(unseen) == NOW_WALL + 40
-    message = why_too_late(unseen, RESPONSE, 40, is_over=False)
+    message = too_late_error(unseen, RESPONSE, 40, is_over=False)
     assert "the change could not be verified on the name servers" in message
-    seen = why_too_late(
+    seen = too_late_error(
         drained_status(CONFIRMED_CHANGE, zones=VERIFIED_ZONES), RESPONSE, 49.5, is_over=False
     )
     assert seen == (
@@ -110,7 +111,7 @@ def test_endpoint_is_back_when_healthy_and_served_by_name_servers() -> None:
         view: EndpointView, *changes: ChangeView, zones: object = VERIFIED_ZONES, **fields: object
     ) -> float | None:
         www = lb(WWW, view, ep(f"tcp://{B}:80"), **fields)
-        return effective_wall(
+        return effective_at_wall(
             make_status(www, changes=changes, zones=zones), CLEAR, RESPONSE, START_WALL
         )
 
@@ -141,24 +142,24 @@ def test_endpoint_is_back_when_healthy_and_served_by_name_servers() -> None:
 def test_wait_reports_when_operator_action_is_required(
     status: Status, expected: str | None
 ) -> None:
-    reason = why_blocked(status, DRAIN, RESPONSE)
+    reason = blocking_reason(status, DRAIN, RESPONSE)
     assert reason == expected if expected is None else expected in str(reason)
 
 
 def test_expired_drain_is_distinguished_from_cleared_drain() -> None:
     drain = replace(DRAIN, expires_wall=NOW_WALL + 40)
-    assert why_too_late(drained_status(CONFIRMED_CHANGE), RESPONSE, 49.5, is_over=True).endswith(
+    assert too_late_error(drained_status(CONFIRMED_CHANGE), RESPONSE, 49.5, is_over=True).endswith(
         "a longer --for"
     )
     over = drained_status(published=(A, B), operator=OperatorState())
-    reason = why_blocked(over, replace(drain, expires_wall=NOW_WALL), RESPONSE)
+    reason = blocking_reason(over, replace(drain, expires_wall=NOW_WALL), RESPONSE)
     assert str(reason).endswith("a longer --for")
-    assert "another command" in str(why_blocked(over, drain, RESPONSE))
+    assert "another command" in str(blocking_reason(over, drain, RESPONSE))
 
 
 def test_a_pause_matters_until_the_change_is_written() -> None:
     paused = OperatorState({OVERRIDE.key: OVERRIDE}, {"": Pause("", "audit", "eve", NOW_WALL)})
-    reason = why_blocked(drained_status(published=(A, B), operator=paused), DRAIN, RESPONSE)
+    reason = blocking_reason(drained_status(published=(A, B), operator=paused), DRAIN, RESPONSE)
     assert 'paused by eve (reason "audit")' in str(reason)
-    assert why_blocked(drained_status(operator=paused), DRAIN, RESPONSE) is None
-    assert "still drained by kim" in str(why_blocked(drained_status(), CLEAR, RESPONSE))
+    assert blocking_reason(drained_status(operator=paused), DRAIN, RESPONSE) is None
+    assert "still drained by kim" in str(blocking_reason(drained_status(), CLEAR, RESPONSE))

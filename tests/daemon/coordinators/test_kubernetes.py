@@ -32,11 +32,11 @@ def coordinator_of(loader: Loader, alerts: AlertRecorder, *flags: str) -> Kubern
         FakeWorkers(),
         perform,
         read,
-        stop=lambda: None,
+        request_stop=lambda: None,
         record_event=lambda kind, message, **fields: None,
         alerts=alerts,
-        voters=lambda voters: None,
-        agreed=lambda digest: None,
+        on_voters_changed=lambda voters: None,
+        on_digest=lambda digest: None,
     )
     config = loader.load(argv=[*K8S_FLAGS, *flags])
     return KubernetesCoordinator(config, FakeClock(), Counters(), services)

@@ -67,7 +67,7 @@ class DiscoveryHarness:
 
     def _apply_result(self, discovered: DiscoveredTargets) -> None:
         self.results.append(discovered)
-        self.discovery.use_stored({**self.discovery.targets, **discovered})
+        self.discovery.set_stored_targets({**self.discovery.targets, **discovered})
 
     def hosts(self, place: str = NAME) -> set[str]:
         return {target.host for target in self.discovery.targets.get(place, ())}
@@ -118,7 +118,7 @@ async def test_withdrawn_address_is_not_forgotten_if_our_wildcard_may_answer_for
     nursery: trio.Nursery, autojump_clock: MockClock, below, hosts: set[str], alert: str
 ) -> None:
     discoverer = DiscoveryHarness(NAME, name="*.provider.example")
-    discoverer.discovery.use_stored({NAME: (Target(A, name=NAME), Target(B, name=NAME))})
+    discoverer.discovery.set_stored_targets({NAME: (Target(A, name=NAME), Target(B, name=NAME))})
     discoverer.down_addresses = {B}
     discoverer.records.addresses = {
         NAME: (A,),
@@ -185,7 +185,7 @@ async def test_failed_lookup_of_one_address_family_keeps_its_endpoints(
 async def test_new_leader_starts_from_current_discovered_endpoints(
     discoverer: DiscoveryHarness, autojump_clock: MockClock
 ) -> None:
-    discoverer.discovery.use_stored({NAME: (Target(A, name=NAME), Target(B, name=NAME))})
+    discoverer.discovery.set_stored_targets({NAME: (Target(A, name=NAME), Target(B, name=NAME))})
     discoverer.records.addresses[NAME] = (B,)
     discoverer.discovery.set_leading(True)
     await trio.sleep(2)
@@ -211,7 +211,7 @@ async def test_services_have_ports_and_priorities_of_their_own(
 
 async def run_lookups(file: TargetFile, count: int) -> list[str]:
     for _ in range(count):
-        targets = await file.targets()
+        targets = await file.poll_entries()
     return [target.host for _, target in targets or ()]
 
 

@@ -11,7 +11,11 @@ import pytest
 
 from dnslb.agent.upstream import RESPONSE_BYTES_MAX
 from dnslb.config.tables.loadbalancers import ENDPOINTS_MAX
-from dnslb.daemon.endpoints.name_capacity import ETCD_ENDPOINTS_MAX, LIST_BYTES_MAX, NameCapacity
+from dnslb.daemon.endpoints.name_capacity import (
+    ETCD_ENDPOINTS_MAX,
+    MONITOR_LIST_BYTES_MAX,
+    NameCapacity,
+)
 from dnslb.election.kubernetes import configmap_codec
 from dnslb.election.raft.consensus.messages import PEER_PAYLOAD_BYTES_MAX
 from dnslb.election.raft.network import peer_messages
@@ -95,13 +99,13 @@ def fill_to_capacity(make, count, capacity):
 
 
 def monitor_list_size(configured, discovered):
-    return len(codec.WireMonitors(configured.with_discovered(discovered, {}).monitors).rich_body)
+    return len(codec.WireMonitors(configured.with_discovery(discovered, {}).monitors).rich_body)
 
 
 def state_bytes(discovered):
     """Return the compressed size of a state in which every name is in the middle of a failover."""
     rng, owned, lost = random.Random(2), {}, {}
-    for lb in SETTINGS.with_discovered(discovered, {}).loadbalancers:
+    for lb in SETTINGS.with_discovery(discovered, {}).loadbalancers:
         paths = tuple((a, rng.randbytes(4).hex()) for a in lb.addresses)
         for rtype in {*map(rtype_of, lb.addresses)}:
             values = tuple(sorted(a for a in lb.addresses if rtype_of(a) == rtype))
@@ -112,7 +116,7 @@ def state_bytes(discovered):
         lost |= {(lb.name, a): rng.uniform(0, 600) for a in lb.addresses}
     window = WithdrawalWindow(1.0, {name: 2 for name, _ in lost}, frozenset(lost))
     checkpoint = Checkpoint(owned, GuardMemory(window, lost=lost), found=discovered)
-    saved = configmap_codec._in_whole_seconds(SavedState(StoredState(checkpoint=checkpoint)))
+    saved = configmap_codec._with_rounded_ages(SavedState(StoredState(checkpoint=checkpoint)))
     return len(configmap_codec._compress(saved))
 
 
@@ -173,10 +177,10 @@ def test_limit_on_endpoints_bounds_the_other_messages():
     wire = codec.WireMonitors(MonitorList((Monitor("tcp", "223.255.255.254", 65535),), (0,)))
     fetched = codec.parse_monitors(wire.legacy_body, is_rich=False)
     report = codec.write_statuses(fetched, bytes([UP]), {})
-    assert len(fetched.entries) == 1
+    assert len(fetched.monitor_indexes) == 1
     assert repeated(report, ETCD_ENDPOINTS_MAX) <= codec.STATUSES_BYTES_MAX
-    assert repeated(wire.legacy_body, ETCD_ENDPOINTS_MAX) < etcd_codec.LIST_BYTES_MAX
-    assert LIST_BYTES_MAX == RESPONSE_BYTES_MAX
+    assert repeated(wire.legacy_body, ETCD_ENDPOINTS_MAX) < etcd_codec.MONITOR_LIST_BYTES_MAX
+    assert MONITOR_LIST_BYTES_MAX == RESPONSE_BYTES_MAX
 
 
 @pytest.mark.parametrize(("place", "limit"), [(FILE, 1000), (FRA_SOURCE, 4000)])

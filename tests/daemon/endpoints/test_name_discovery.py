@@ -48,7 +48,7 @@ def file(tmp_path, monkeypatch):
         return work()
 
     # Simulated time would pass while a thread reads.
-    monkeypatch.setattr(TargetFile, "_in_thread", without_thread)
+    monkeypatch.setattr(TargetFile, "_run_in_thread", without_thread)
     monkeypatch.setattr(name_tables, "FILE", str(tmp_path / "names.json"))
     return File(tmp_path / "names.json")
 

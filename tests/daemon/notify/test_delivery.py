@@ -19,9 +19,9 @@ from pathlib import Path
 import pytest
 
 from dnslb.config.syntax.value_parsing import Secret, read_secret
-from dnslb.config.tables.notify import NotifyConfig, with_login
+from dnslb.config.tables.notify import NotifyConfig, with_authorization_header
 from dnslb.daemon.notify import delivery
-from dnslb.daemon.notify.delivery import Delivery, WebhookClient, build_payload, signature_headers
+from dnslb.daemon.notify.delivery import Sender, WebhookClient, build_payload, signature_headers
 from dnslb.daemon.notify.incidents import Notification
 from dnslb.model.checks.http_options import SourcedValue
 from dnslb.model.state.notified_incidents import Incident
@@ -55,7 +55,7 @@ EXAMPLES = dict(
 
 
 async def deliver(config: NotifyConfig, message: Notification, wall: float = 1010.0) -> str | None:
-    failure = await Delivery(config, "fra-1").deliver(message, wall)
+    failure = await Sender(config, "fra-1").deliver(message, wall)
     return None if failure is None else failure.reason
 
 
@@ -129,7 +129,7 @@ async def test_secret_files_are_reread_after_rejected_delivery(tmp_path: Path) -
             webhook_secret=read_secret(f"file:{key_file}", {}),
             webhook_headers=(("Authorization", SourcedValue(f"file:{token_file}", "old")),),
         )
-        deliver = Delivery(config, "fra-1").deliver
+        deliver = Sender(config, "fra-1").deliver
         key_file.write_text("no key")
         assert await deliver(FIRING, 1010.0) is not None
         url_file.write_text("https://[half")
@@ -260,7 +260,7 @@ async def test_malformed_webhook_response_is_reported(response: bytes, sentence:
 )
 async def test_retry_after_header_is_parsed(retry_after: str, seconds: float) -> None:
     with http_server(RequestLog(lambda body: (429, ""), retry_after)) as url:
-        delivery = Delivery(NotifyConfig(webhook=Secret(url)), "fra-1")
+        delivery = Sender(NotifyConfig(webhook=Secret(url)), "fra-1")
         failure = await delivery.deliver(FIRING, 1010.0)
     assert failure is not None
     assert failure.retry_after_s == seconds
@@ -286,8 +286,10 @@ async def test_webhook_credentials_are_reread_after_401(tmp_path: Path) -> None:
     request_log = RequestLog(lambda body: (204 if len(request_log.bodies) > 1 else 401, "who?"))
     with http_server(request_log) as url:
         password = read_secret(f"file:{file}", {})
-        config = with_login(NotifyConfig(webhook=Secret(url), user="kim", password=password), {})
-        deliver = Delivery(config, "fra-1").deliver
+        config = with_authorization_header(
+            NotifyConfig(webhook=Secret(url), user="kim", password=password), {}
+        )
+        deliver = Sender(config, "fra-1").deliver
         file.write_text("new")
         assert await deliver(FIRING, 1010.0) is not None
         assert await deliver(FIRING, 1010.0) is None

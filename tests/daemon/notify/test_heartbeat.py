@@ -12,7 +12,7 @@ from dnslb.config.syntax.value_parsing import Secret
 from dnslb.config.tables.notify import NotifyConfig
 from dnslb.daemon.alerting.registry import ActiveAlerts
 from dnslb.daemon.notify.delivery import DeliveryFailure
-from dnslb.daemon.notify.heartbeat import INTERVAL_S, POLL_INTERVAL_S, Call, Heartbeat
+from dnslb.daemon.notify.heartbeat import INTERVAL_S, POLL_INTERVAL_S, Heartbeat, SendHeartbeat
 from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 from tests.daemon.sample_data import empty_status
@@ -52,7 +52,7 @@ class HeartbeatHarness:
         if self.is_responsive:
             self._status.set(self._status.value)
 
-    async def _make_call(self, url: Secret) -> Call:
+    async def _make_call(self, url: Secret) -> SendHeartbeat:
         async def call(wall: float) -> DeliveryFailure | None:
             await trio.lowlevel.checkpoint()
             self.calls.append((url.reveal(), trio.current_time()))

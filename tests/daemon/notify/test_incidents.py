@@ -8,9 +8,9 @@ from collections.abc import Iterable
 import pytest
 
 from dnslb.daemon.notify.delivery import build_payload
-from dnslb.daemon.notify.hold_down import CRITICAL_S, WARNING_S
-from dnslb.daemon.notify.incidents import GRACE_S, RESOLVE_S, IncidentLog, Notification
-from dnslb.daemon.notify.problems import problems_in
+from dnslb.daemon.notify.hold_down import CRITICAL_DELAY_S, WARNING_S
+from dnslb.daemon.notify.incidents import RESOLVE_S, STARTUP_GRACE_S, IncidentLog, Notification
+from dnslb.daemon.notify.problems import problems_by_key
 from dnslb.decide.status.alerts.root_causes import link_to_root_causes
 from dnslb.decide.status.explanations import format_time
 from dnslb.model.current_time import Now
@@ -62,7 +62,7 @@ class IncidentPoller:
         """Advance time, and return the notifications that were sent meanwhile."""
         message_count = len(self.messages)
         alerts = link_to_root_causes(self.alerts.values(), self.zones)
-        problems = problems_in(make_status(attention=alerts, zones=self.zones))
+        problems = problems_by_key(make_status(attention=alerts, zones=self.zones))
         for _ in range(round(seconds)):
             self.mono += 1
             self.log.update(problems, self.now)
@@ -80,7 +80,7 @@ class IncidentPoller:
 @pytest.fixture
 def poller() -> IncidentPoller:
     poller = IncidentPoller()
-    poller.wait(GRACE_S)
+    poller.wait(STARTUP_GRACE_S)
     return poller
 
 
@@ -96,11 +96,11 @@ def test_outage_is_one_incident_and_not_renotified_by_next_leader(grouped_alike:
     assert poller.wait(2 * WARNING_S) == ["firing 192.0.2.1: outage"]
     new_poller = IncidentPoller(poller.log.incidents)
     fail(new_poller, "192.0.2.1" if grouped_alike else "192.0.2.7")
-    assert new_poller.wait(2 * GRACE_S) == []
+    assert new_poller.wait(2 * STARTUP_GRACE_S) == []
 
 
 @pytest.mark.parametrize(
-    ("severity", "lasts_s"), [("critical", CRITICAL_S - 2), ("warning", WARNING_S - 2)]
+    ("severity", "lasts_s"), [("critical", CRITICAL_DELAY_S - 2), ("warning", WARNING_S - 2)]
 )
 def test_short_lived_alert_is_not_notified(
     poller: IncidentPoller, severity: Severity, lasts_s: float
@@ -145,7 +145,7 @@ def test_alert_that_begins_after_the_overflow_has_ended_is_notified(poller: Inci
     poller.alerts.clear()
     poller.wait(30)
     poller.fire(FAILOVER_BLOCKED)
-    assert poller.wait(CRITICAL_S) == ["firing www: failover-blocked"]
+    assert poller.wait(CRITICAL_DELAY_S) == ["firing www: failover-blocked"]
 
 
 def test_restart_neither_renotifies_nor_resolves_early(poller: IncidentPoller) -> None:
@@ -154,9 +154,9 @@ def test_restart_neither_renotifies_nor_resolves_early(poller: IncidentPoller) -
     after = IncidentPoller(poller.log.incidents)
     assert after.wait(RESOLVE_S + 5) == []  # nothing is known yet
     after.fire(ALL_DOWN)
-    assert after.wait(2 * GRACE_S) == []
+    assert after.wait(2 * STARTUP_GRACE_S) == []
     new_poller = IncidentPoller(poller.log.incidents)
-    assert new_poller.wait(GRACE_S + 5) == ["resolved www: all-down"]
+    assert new_poller.wait(STARTUP_GRACE_S + 5) == ["resolved www: all-down"]
 
 
 def test_critical_alerts_of_one_hold_down_share_an_incident_and_later_ones_do_not(poller) -> None:
@@ -164,7 +164,7 @@ def test_critical_alerts_of_one_hold_down_share_an_incident_and_later_ones_do_no
     for name in names:
         poller.fire(name)
         poller.wait(1)
-    poller.wait(CRITICAL_S)
+    poller.wait(CRITICAL_DELAY_S)
     assert [len(message.alerts) for message in poller.messages] == [10, 5]
     poller.resolve(*names[:10])
     assert poller.wait(RESOLVE_S - 1) == []
@@ -209,7 +209,7 @@ def test_escalated_warning_is_sent_again_under_its_id_and_only_once(poller: Inci
     poller.fire(ZONE, severity="warning")
     poller.wait(WARNING_S)
     poller.fire(ZONE)
-    assert poller.wait(CRITICAL_S) == ["firing example.org: zone-error"]
+    assert poller.wait(CRITICAL_DELAY_S) == ["firing example.org: zone-error"]
     first, second = poller.messages
     assert first.id != second.id
     assert first.incident.id == second.incident.id
@@ -225,11 +225,11 @@ def test_escalated_warning_leaves_the_other_warnings_of_its_kind(poller, other_e
     poller.fire(first, other, severity="warning")
     poller.wait(WARNING_S)
     poller.fire(first)
-    assert poller.wait(CRITICAL_S) == ["firing a: certificate-ends"]
+    assert poller.wait(CRITICAL_DELAY_S) == ["firing a: certificate-ends"]
     assert poller.wait(WARNING_S) == ["firing b: certificate-ends"]
     if other_escalates:
         poller.fire(other)
-        assert poller.wait(CRITICAL_S) == ["firing b: certificate-ends"]
+        assert poller.wait(CRITICAL_DELAY_S) == ["firing b: certificate-ends"]
     poller.resolve(first)
     assert poller.wait(RESOLVE_S) == ["resolved a: certificate-ends"]
 
@@ -237,23 +237,23 @@ def test_escalated_warning_leaves_the_other_warnings_of_its_kind(poller, other_e
 def test_cause_that_has_left_an_open_incident_pages_when_it_recurs(poller: IncidentPoller) -> None:
     poller.fire(ALL_DOWN)
     poller.fire(SERVER, server="ns1:53")
-    poller.wait(CRITICAL_S)
+    poller.wait(CRITICAL_DELAY_S)
     poller.resolve(SERVER)
     assert poller.wait(2 * RESOLVE_S) == []
     poller.fire(SERVER, server="ns1:53")
-    assert poller.wait(CRITICAL_S) == [f"firing {DNS_SERVER}: server-silent"]
+    assert poller.wait(CRITICAL_DELAY_S) == [f"firing {DNS_SERVER}: server-silent"]
 
 
 def test_alert_more_severe_than_overflow_entry_is_notified(poller: IncidentPoller) -> None:
     poller.fire(("zone-error", "more"), ("zone-error", "a"), severity="warning")
     poller.wait(WARNING_S + 1)
     poller.fire(("zone-error", "b"))
-    assert poller.wait(CRITICAL_S) == ["firing b: zone-error"]
+    assert poller.wait(CRITICAL_DELAY_S) == ["firing b: zone-error"]
 
 
 def test_later_effects_of_a_notified_cause_are_not_notified(poller: IncidentPoller) -> None:
     poller.fire(SERVER, server="ns1:53")
-    assert len(poller.wait(CRITICAL_S)) == 1
+    assert len(poller.wait(CRITICAL_DELAY_S)) == 1
     for severity in ("warning", "critical"):
         poller.fire(ZONE, severity=severity, server="ns1:53", provider_error="timeout")
         assert poller.wait(100) == []
@@ -279,7 +279,7 @@ def test_new_cause_with_the_same_effects_is_a_new_incident(
     poller.wait(1)
     poller.fire(SERVER, server="ns1:53")
     poller.fire(FAILOVER_BLOCKED, causes=(ZONE,))
-    assert poller.wait(CRITICAL_S) == [f"firing {DNS_SERVER}: server-silent"]
+    assert poller.wait(CRITICAL_DELAY_S) == [f"firing {DNS_SERVER}: server-silent"]
     assert poller.wait(RESOLVE_S) == ["resolved example.org: zone-error"] * is_thawed
 
 
@@ -301,7 +301,7 @@ def test_other_alert_with_the_same_error_joins_also_after_a_leader_change(
     poller.wait(30)
     new_poller = IncidentPoller(poller.log.incidents)
     new_poller.fire(("not-ready", "www"), provider_error=FROZEN_ZONE_FACTS["provider_error"])
-    assert new_poller.wait(3 * GRACE_S) == []
+    assert new_poller.wait(3 * STARTUP_GRACE_S) == []
 
 
 @pytest.mark.parametrize("is_refusal", [True, False])
@@ -373,7 +373,7 @@ def test_names_blocked_later_share_a_page_whichever_has_the_obstacle(
     poller.wait(30)
     poller.fire(*later)
     poller.fire(AGENT_SILENT, severity="warning", part_of="api")
-    poller.wait(CRITICAL_S)
+    poller.wait(CRITICAL_DELAY_S)
     assert [(alert.kind, alert.subject) for alert in poller.messages[-1].alerts] == later
 
 
@@ -387,7 +387,7 @@ def test_state_store_and_its_cause_are_one_problem(poller: IncidentPoller) -> No
 def test_delayed_notification_names_alerts_that_have_just_ended(poller: IncidentPoller) -> None:
     poller.delivery_fails = True
     poller.fire(ALL_DOWN)
-    poller.wait(CRITICAL_S)
+    poller.wait(CRITICAL_DELAY_S)
     poller.resolve(ALL_DOWN)
     poller.wait(10)
     poller.delivery_fails = False
@@ -399,7 +399,7 @@ def test_delayed_notification_names_alerts_that_have_just_ended(poller: Incident
 def test_delayed_notification_names_an_ended_alert_beside_firing_ones(poller, delay_s) -> None:
     poller.delivery_fails, poller.remind_s = True, 600
     poller.fire(ZONE, ALL_DOWN)
-    poller.wait(CRITICAL_S)
+    poller.wait(CRITICAL_DELAY_S)
     poller.resolve(ALL_DOWN)
     ended = f"www: all-down (as of {format_time(poller.now.wall)})"
     poller.wait(delay_s)
@@ -415,7 +415,7 @@ def test_delayed_notification_names_an_ended_alert_beside_firing_ones(poller, de
 def test_delayed_page_shows_an_alert_at_the_severity_that_opened_it(poller: IncidentPoller) -> None:
     poller.delivery_fails = True
     poller.fire(ZONE)
-    poller.wait(CRITICAL_S)
+    poller.wait(CRITICAL_DELAY_S)
     poller.fire(ZONE, severity="warning")
     poller.wait(10)
     poller.delivery_fails = False
@@ -461,7 +461,7 @@ def test_escalation_during_a_delivery_is_not_lost(poller: IncidentPoller) -> Non
     poller.wait(WARNING_S)
     (warning,) = poller.log.due_messages(poller.now)
     poller.fire(ZONE)
-    poller.wait(CRITICAL_S)
+    poller.wait(CRITICAL_DELAY_S)
     poller.log.record_delivery(warning, poller.now)
     assert [
         notification.incident.severity for notification in poller.log.due_messages(poller.now)
@@ -486,7 +486,7 @@ def test_incident_of_an_older_release_continues_and_resolves() -> None:
     problems = ((*SERVER, "critical"), (*ZONE, "critical"))
     poller = IncidentPoller([Incident("5f0c", "critical", 900.0, "no response", problems)])
     poller.fire(SERVER, ZONE)
-    assert poller.wait(2 * GRACE_S) == []
+    assert poller.wait(2 * STARTUP_GRACE_S) == []
     poller.alerts.clear()
     assert poller.wait(RESOLVE_S) == ["resolved no response"]
     resolved = poller.messages[0].incident
@@ -513,7 +513,7 @@ def test_every_lasting_critical_alert_is_notified_in_random_sequences(seed: int)
             len(incident.problems) for incident in poller.log.incidents
         )
         for key, alert in poller.alerts.items():
-            if alert.severity == "critical" and poller.mono - since[key] >= CRITICAL_S:
+            if alert.severity == "critical" and poller.mono - since[key] >= CRITICAL_DELAY_S:
                 assert "critical" in (
                     notified_severities.get(key),
                     notified_severities.get((key[0], "more")),

@@ -16,9 +16,14 @@ from dnslb.control.metrics.alerts import incident_series
 from dnslb.daemon.alerting.registry import ActiveAlerts
 from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.daemon.notify.delivery import DeliveryFailure
-from dnslb.daemon.notify.hold_down import CRITICAL_S
-from dnslb.daemon.notify.incidents import GRACE_S, RESOLVE_S, Notification
-from dnslb.daemon.notify.notifier import DELIVERY_ATTEMPTS_MAX, FAILURE_KIND, AlertNotifier, Deliver
+from dnslb.daemon.notify.hold_down import CRITICAL_DELAY_S
+from dnslb.daemon.notify.incidents import RESOLVE_S, STARTUP_GRACE_S, Notification
+from dnslb.daemon.notify.notifier import (
+    DELIVERY_ATTEMPTS_MAX,
+    FAILURE_KIND,
+    AlertNotifier,
+    DeliverFn,
+)
 from dnslb.errors import StoreError
 from dnslb.model.state.stored_state import StateChange, StoredState
 from dnslb.net.clock import FakeClock
@@ -75,17 +80,17 @@ class Member:
             self.status,
             coordinator,
             is_leader=lambda: self.is_leader,
-            own_store=own_store,
+            local_store=own_store,
             alerts=self.alerts,
             record_event=lambda kind, message, **fields: None,
             make_delivery=self._make_delivery,
         )
-        self.notifier.incidents.use_stored(store.state.incidents)
+        self.notifier.tracker.set_stored_incidents(store.state.incidents)
 
     def _publish_status(self) -> None:
         self.status.set(self.alerts.merge_into(replace(self.status.value, attention=())))
 
-    async def _make_delivery(self, config: NotifyConfig, instance_id: str) -> Deliver:
+    async def _make_delivery(self, config: NotifyConfig, instance_id: str) -> DeliverFn:
         await trio.lowlevel.checkpoint()
         return self._deliver
 
@@ -99,7 +104,7 @@ class Member:
 
     @property
     def series(self) -> list[tuple[str, ...]]:
-        return list(incident_series(self.notifier.incidents.open_incidents()))
+        return list(incident_series(self.notifier.tracker.open_incidents()))
 
     def fire(self, *keys: tuple[str, str]) -> None:
         for kind, subject in keys:
@@ -121,17 +126,17 @@ async def test_new_leader_does_not_repeat_notifications(autojump_clock: MockCloc
     store, own_store = Store(), Store()
     async with running_member(store, own_store) as first:
         first.fire(ALL_DOWN)
-        await trio.sleep(2 * CRITICAL_S)
+        await trio.sleep(2 * CRITICAL_DELAY_S)
         assert first.notifications == ["firing all-down"]
     async with running_member(store, own_store, leads=False) as second:
         second.fire(ALL_DOWN, ("all-down", "api"))
-        await trio.sleep(2 * CRITICAL_S)
+        await trio.sleep(2 * CRITICAL_DELAY_S)
         assert second.notifications == []
         second.is_leader = True
-        await trio.sleep(2 * CRITICAL_S)
+        await trio.sleep(2 * CRITICAL_DELAY_S)
         assert second.notifications == ["firing all-down"]
         second.alerts.clear(*ALL_DOWN)
-        await trio.sleep(GRACE_S + RESOLVE_S)
+        await trio.sleep(STARTUP_GRACE_S + RESOLVE_S)
         assert second.notifications[1:] == ["resolved all-down"]
 
 
@@ -141,10 +146,10 @@ async def test_each_member_notifies_once_about_missing_leader(autojump_clock: Mo
     for expected in ["firing raft-no-leader"], []:
         async with running_member(store, own_store, leads=False) as member:
             member.fire(ALL_DOWN, NO_LEADER)
-            await trio.sleep(GRACE_S)
+            await trio.sleep(STARTUP_GRACE_S)
             assert member.notifications == expected
     async with running_member(store, own_store) as member:
-        await trio.sleep(GRACE_S + RESOLVE_S)
+        await trio.sleep(STARTUP_GRACE_S + RESOLVE_S)
         assert member.notifications == ["resolved raft-no-leader"]
 
 
@@ -174,7 +179,7 @@ async def test_retry_after_delays_next_delivery(autojump_clock: MockClock) -> No
     async with running_member(Store(), Store()) as member:
         member.error, member.retry_after_s = "returned HTTP 429", 200.0
         member.fire(ALL_DOWN)
-        await trio.sleep(2 * CRITICAL_S)
+        await trio.sleep(2 * CRITICAL_DELAY_S)
         member.error = None
         await trio.sleep(150)
         assert member.notifications == []
@@ -186,7 +191,7 @@ async def test_internal_error_raises_alert_without_stopping_daemon(
     autojump_clock: MockClock,
 ) -> None:
     async with running_member(Store(), Store()) as member:
-        member.notifier.incidents.use_stored(None)
+        member.notifier.tracker.set_stored_incidents(None)
         await trio.sleep(10)
         assert [alert.kind for alert in member.status.value.attention] == [FAILURE_KIND]
 
@@ -198,7 +203,7 @@ async def test_series_keeps_its_labels_on_every_member_until_the_incident_resolv
     store = Store()
     async with running_member(store, Store(), config=config) as first:
         first.fire(ALL_DOWN)
-        await trio.sleep(CRITICAL_S - 2)
+        await trio.sleep(CRITICAL_DELAY_S - 2)
         assert first.series == []
         await trio.sleep(4)
         (labels,) = first.series
@@ -214,7 +219,7 @@ async def test_series_keeps_its_labels_on_every_member_until_the_incident_resolv
         assert second.series == [labels]
         second.is_leader = True
         second.alerts.put("critical", *ALL_DOWN, "other words", "look")
-        await trio.sleep(2 * GRACE_S)
+        await trio.sleep(2 * STARTUP_GRACE_S)
         assert second.series == [labels]
         second.alerts.clear(*ALL_DOWN)
         await trio.sleep(RESOLVE_S + 2)
@@ -226,9 +231,9 @@ async def test_slow_receiver_does_not_delay_incidents(autojump_clock: MockClock)
     async with running_member(Store(), Store()) as member:
         member.delay_s = 30.0
         member.fire(ALL_DOWN)
-        await trio.sleep(CRITICAL_S + 2)
+        await trio.sleep(CRITICAL_DELAY_S + 2)
         member.fire(("all-down", "api"))
-        await trio.sleep(CRITICAL_S + 2)
+        await trio.sleep(CRITICAL_DELAY_S + 2)
         member.alerts.clear("all-down", "api")
         assert len(member.series) == 2
         await trio.sleep(60)
@@ -241,7 +246,7 @@ async def test_hanging_store_does_not_delay_notifications(autojump_clock: MockCl
     async with running_member(store, Store()) as member:
         for count, name in enumerate(("www", "api"), 1):
             member.fire(("all-down", name))
-            await trio.sleep(CRITICAL_S + 2)
+            await trio.sleep(CRITICAL_DELAY_S + 2)
             assert len(member.notifications) == count
 
 
@@ -263,12 +268,12 @@ async def test_rejected_resolution_is_given_up_and_delays_no_page(
     store = Store()
     async with running_member(store, Store()) as member:
         member.fire(ALL_DOWN)
-        await trio.sleep(GRACE_S)
+        await trio.sleep(STARTUP_GRACE_S)
         member.error = "returned HTTP 400"
         member.alerts.clear(*ALL_DOWN)
         await trio.sleep(1000)
         member.fire(("all-down", "api"))
-        await trio.sleep(CRITICAL_S + 2)
+        await trio.sleep(CRITICAL_DELAY_S + 2)
         assert "firing" in [notification.state for notification in member.attempts[-2:]]
         await trio.sleep(DELIVERY_ATTEMPTS_MAX * 300)
         assert (
@@ -295,7 +300,7 @@ async def test_impact_is_qualified_unless_the_leader_sends_it(
 ) -> None:
     async with running_member(Store(), Store(), leads=leads) as member:
         member.fire(ALL_DOWN if leads else LEASE)
-        await trio.sleep(CRITICAL_S + 2)
+        await trio.sleep(CRITICAL_DELAY_S + 2)
     (message,) = member.attempts
     assert message.impact.startswith("none known: ")
     assert message.impact.endswith("known to this instance)") != leads
@@ -304,7 +309,7 @@ async def test_impact_is_qualified_unless_the_leader_sends_it(
 async def test_fenced_out_instance_notifies_without_the_lease(autojump_clock: MockClock) -> None:
     async with running_member(Store(), Store(), leads=False) as member:
         member.fire(("resigned", "dnslb"))
-        await trio.sleep(CRITICAL_S + 2)
+        await trio.sleep(CRITICAL_DELAY_S + 2)
         assert member.notifications == ["firing resigned"]
 
 
@@ -316,20 +321,20 @@ async def test_replicas_share_one_incident_which_only_the_leader_resolves(
         running_member(store, Store(), leads=False) as first,
         running_member(store, Store(), leads=False) as second,
     ):
-        await trio.sleep(GRACE_S)
+        await trio.sleep(STARTUP_GRACE_S)
         for term in (1, 2):
             first.is_leader = False
             for member in (first, second):
                 member.term = term
                 member.fire(LEASE)
-                await trio.sleep(CRITICAL_S + 2)
+                await trio.sleep(CRITICAL_DELAY_S + 2)
             assert first.attempts[-1].incident.id == second.attempts[-1].incident.id
             first.is_leader = True
             for member in (first, second):
                 member.alerts.clear(*LEASE)
             for _ in range(13):
                 await trio.sleep(5)
-                second.notifier.incidents.use_stored(store.state.incidents)
+                second.notifier.tracker.set_stored_incidents(store.state.incidents)
             assert first.series == second.series == []
         assert first.notifications == ["firing kubernetes", "resolved kubernetes"] * 2
         assert second.notifications == ["firing kubernetes"] * 2
@@ -341,10 +346,10 @@ async def test_replica_that_is_still_cut_off_pages_again_after_the_leader_resolv
 ) -> None:
     async with running_member(Store(), Store(), leads=False) as member:
         member.fire(LEASE)
-        await trio.sleep(CRITICAL_S + 2)
-        for known in (member.notifier.incidents.own.incidents, ()):
-            member.notifier.incidents.use_stored(known)
-            await trio.sleep(CRITICAL_S + 3)
+        await trio.sleep(CRITICAL_DELAY_S + 2)
+        for known in (member.notifier.tracker.own.incidents, ()):
+            member.notifier.tracker.set_stored_incidents(known)
+            await trio.sleep(CRITICAL_DELAY_S + 3)
         assert member.notifications == ["firing kubernetes"] * 2
 
 
@@ -354,13 +359,13 @@ async def test_page_stays_open_while_replicas_restart_during_an_api_outage(
     store = Store()
     async with running_member(store, Store(), leads=False) as first:
         first.fire(LEASE)
-        await trio.sleep(CRITICAL_S + 2)
+        await trio.sleep(CRITICAL_DELAY_S + 2)
         first.notifier.stop()
-        await first.notifier.resolve_orphans()
+        await first.notifier.resolve_orphaned_incidents()
     async with running_member(store, Store(), leads=False) as second:
         second.term = None  # It has never read the Lease.
         second.fire(LEASE)
-        await trio.sleep(GRACE_S)
+        await trio.sleep(STARTUP_GRACE_S)
         second.alerts.clear(*LEASE)
         await trio.sleep(RESOLVE_S + 3)
     assert first.notifications == ["firing kubernetes"]
@@ -373,9 +378,9 @@ async def test_fenced_out_replica_resolves_its_page_when_it_stops(
 ) -> None:
     async with running_member(Store(), Store(), leads=False) as member:
         member.fire(("resigned", "dnslb"))
-        await trio.sleep(CRITICAL_S + 2)
+        await trio.sleep(CRITICAL_DELAY_S + 2)
         member.notifier.stop()
-        await member.notifier.resolve_orphans()
+        await member.notifier.resolve_orphaned_incidents()
     assert member.notifications == ["firing resigned", "resolved resigned"]
 
 
@@ -386,14 +391,14 @@ async def test_incident_resolves_once_after_its_pod_is_replaced(
     store = Store()
     async with running_member(store, Store(), leads=False) as first:
         first.fire(LEASE)
-        await trio.sleep(CRITICAL_S + 2)
+        await trio.sleep(CRITICAL_DELAY_S + 2)
         first.alerts.clear(*LEASE)
         first.is_leader = regains_lease
         await trio.sleep(2)
         first.notifier.stop()
-        await first.notifier.resolve_orphans()
+        await first.notifier.resolve_orphaned_incidents()
     async with running_member(store, Store()) as second:
-        await trio.sleep(GRACE_S + 3)
+        await trio.sleep(STARTUP_GRACE_S + 3)
     assert first.notifications + second.notifications == [
         "firing kubernetes",
         "resolved kubernetes",

@@ -8,8 +8,8 @@ import pytest
 
 from dnslb.daemon.notify.delivery import build_payload
 from dnslb.daemon.notify.failovers import INTERVAL_S_MIN, FailoverLog
-from dnslb.daemon.notify.incidents import GRACE_S, RESOLVE_S, IncidentLog
-from dnslb.daemon.notify.problems import problems_in
+from dnslb.daemon.notify.incidents import RESOLVE_S, STARTUP_GRACE_S, IncidentLog
+from dnslb.daemon.notify.problems import problems_by_key
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.decide.status.alerts.root_causes import link_to_root_causes
 from dnslb.model.dns.records import Failure
@@ -27,7 +27,7 @@ class NotifyingController:
         self.sim = sim = ControllerSim(settings(*balancers, **options), zones).start()
         sim.vote_all("up")
         sim.wait(70)
-        self.log = IncidentLog((), sim.now.later(-GRACE_S))
+        self.log = IncidentLog((), sim.now.advanced_by(-STARTUP_GRACE_S))
         self.failovers = FailoverLog()
         self.events = []
 
@@ -39,7 +39,7 @@ class NotifyingController:
                 sim.vote_all({})
             sim.wait(1)
             alerts = link_to_root_causes(sim.status.attention, sim.status.zones)
-            self.log.update(problems_in(replace(sim.status, attention=tuple(alerts))), sim.now)
+            self.log.update(problems_by_key(replace(sim.status, attention=tuple(alerts))), sim.now)
             for message in list(self.log.due_messages(sim.now)) if delivers else ():
                 self.log.record_delivery(message, sim.now)
                 messages.append(f"{message.state} {message.incident.title}")

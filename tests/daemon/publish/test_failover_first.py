@@ -103,7 +103,7 @@ def results(outcome: WriteOutcome) -> dict[str, str]:
     """Return "written", or the kind of failure, by first label."""
     return {
         change.key.name.partition(".")[0]: getattr(part.result, "kind", "written")
-        for part in outcome.parts()
+        for part in outcome.split_by_result()
         for change in part.plan.changes
     }
 
@@ -163,7 +163,7 @@ async def test_each_failed_set_has_its_own_error(autojump_clock: MockClock, suff
     async with running_daemon(suffix) as daemon:
         daemon.workers[ZONE].apply_nowait(plan)
         await trio.sleep(60)
-    written, *failed = daemon.outcome_of(plan).parts()
+    written, *failed = daemon.outcome_of(plan).split_by_result()
     assert written.result.rrsets == (plan.changes[1].after,)
     for label, part in zip(("bad1", "bad2"), failed, strict=True):
         assert results(part) == {label: "unknown"}
@@ -188,7 +188,7 @@ async def test_deletion_that_waits_for_a_failed_set_shares_its_failure(
         daemon.script.records[old_key.name] = ["192.0.2.1"]
         daemon.workers[ZONE].apply_nowait(plan)
         await trio.sleep(60)
-    failed = daemon.outcome_of(plan).parts()[-1]
+    failed = daemon.outcome_of(plan).split_by_result()[-1]
     assert failed.plan.keys == {old_key, new_key}
     assert failed.result.is_isolated
 

@@ -44,7 +44,7 @@ async def test_marker_that_is_not_from_a_lost_cluster_of_ours_is_taken(
     held_token: FencingToken | None,
 ) -> None:
     marker, memory = FakeFence(held_token), FakeMarkerStore()
-    await EpochCheckingFence(marker, memory, new_epoch=False).take("z", OUR_TOKEN)
+    await EpochCheckingFence(marker, memory, force_new_epoch=False).take("z", OUR_TOKEN)
     assert marker.marker == OUR_TOKEN
     assert memory.zones == {"z"}
 
@@ -54,7 +54,7 @@ async def test_marker_with_unknown_epoch_is_not_taken(epoch: int) -> None:
     held_token = FencingToken("owner", epoch, 9, "n0")
     marker, memory = FakeFence(held_token), FakeMarkerStore()
     with pytest.raises(ProviderRefusal, match="another installation with the same") as refusal:
-        await EpochCheckingFence(marker, memory, new_epoch=False).take("z", OUR_TOKEN)
+        await EpochCheckingFence(marker, memory, force_new_epoch=False).take("z", OUR_TOKEN)
     assert "dnslb fence reset z " in refusal.value.next_step
     assert "If this member lost its data" in refusal.value.next_step
     assert marker.marker == held_token
@@ -68,7 +68,7 @@ async def test_older_marker_is_taken_with_new_epoch_flag(
 ) -> None:
     marker = FakeFence(FencingToken("owner", epoch, term, "n0"))
     memory = FakeMarkerStore(*(["z"] if known else []))
-    await EpochCheckingFence(marker, memory, new_epoch=True).take("z", OUR_TOKEN)
+    await EpochCheckingFence(marker, memory, force_new_epoch=True).take("z", OUR_TOKEN)
     assert (marker.marker, memory.outbids) == (OUR_TOKEN, [])
 
 
@@ -80,7 +80,7 @@ async def test_new_epoch_flag_raises_epoch_before_taking_newer_marker(
     """The clock was behind when this cluster was bootstrapped. The next term takes the marker."""
     held_token = FencingToken("owner", epoch, term, "n0")
     marker, memory = FakeFence(held_token), FakeMarkerStore(*(["z"] if known else []))
-    fence = EpochCheckingFence(marker, memory, new_epoch=True)
+    fence = EpochCheckingFence(marker, memory, force_new_epoch=True)
     with pytest.raises(ProviderTemporary, match=f"epoch {epoch}; this cluster has epoch 100"):
         await fence.take("z", OUR_TOKEN)
     assert (marker.marker, memory.outbids, memory.zones) == (held_token, [epoch], {"z"})
@@ -96,7 +96,7 @@ async def test_new_epoch_flag_raises_epoch_before_taking_newer_marker(
 async def test_failed_epoch_increase_is_retried() -> None:
     held_token = FencingToken("owner", 101, 1, "n0")
     marker, memory = FakeFence(held_token), FakeMarkerStore(fails=True)
-    fence = EpochCheckingFence(marker, memory, new_epoch=True)
+    fence = EpochCheckingFence(marker, memory, force_new_epoch=True)
     with pytest.raises(ProviderTemporary, match="cannot raise the epoch yet: no quorum"):
         await fence.take("z", OUR_TOKEN)
     memory.fails = False
@@ -108,13 +108,13 @@ async def test_failed_epoch_increase_is_retried() -> None:
 async def test_own_or_foreign_owner_marker_does_not_raise_epoch() -> None:
     for held_token in (OUR_TOKEN, FencingToken("them", 500, 1, "n0")):
         marker, memory = FakeFence(held_token), FakeMarkerStore()
-        await EpochCheckingFence(marker, memory, new_epoch=True).take("z", OUR_TOKEN)
+        await EpochCheckingFence(marker, memory, force_new_epoch=True).take("z", OUR_TOKEN)
         assert memory.outbids == []
 
 
 async def test_known_marker_is_taken_without_prior_read() -> None:
     marker = FakeFence(FencingToken("owner", 99, 9, "n0"))
-    fence = EpochCheckingFence(marker, FakeMarkerStore("z"), new_epoch=False)
+    fence = EpochCheckingFence(marker, FakeMarkerStore("z"), force_new_epoch=False)
     await fence.take("z", OUR_TOKEN, Takeover(previous_owner="them"))
     assert (marker.marker, marker.read_count) == (OUR_TOKEN, 0)
     assert await fence.read("z") == OUR_TOKEN
@@ -124,7 +124,7 @@ async def test_known_marker_is_taken_without_prior_read() -> None:
 
 
 async def test_failure_to_record_taken_marker_is_a_temporary_error() -> None:
-    fence = EpochCheckingFence(FakeFence(None), FakeMarkerStore(fails=True), new_epoch=False)
+    fence = EpochCheckingFence(FakeFence(None), FakeMarkerStore(fails=True), force_new_epoch=False)
     with pytest.raises(ProviderTemporary, match="and will retry: no quorum"):
         await fence.take("z", OUR_TOKEN)
 
@@ -143,7 +143,9 @@ async def test_marker_of_cloned_single_member_cluster_is_not_taken_over(
 ) -> None:
     """Its terms are as valid as ours, so each would take the zone from the other forever."""
     marker, token = FakeFence(held_token), OUR_TOKEN._replace(term=9)
-    fence = EpochCheckingFence(marker, FakeMarkerStore("z"), new_epoch=False, alone_since=lambda: 5)
+    fence = EpochCheckingFence(
+        marker, FakeMarkerStore("z"), force_new_epoch=False, sole_voter_since=lambda: 5
+    )
     if taken:
         await fence.take("z", token)
     else:
@@ -151,7 +153,7 @@ async def test_marker_of_cloned_single_member_cluster_is_not_taken_over(
             await fence.take("z", token)
     assert marker.marker == (token if taken else held_token)
     among_others = EpochCheckingFence(
-        marker, FakeMarkerStore("z"), new_epoch=False, alone_since=lambda: None
+        marker, FakeMarkerStore("z"), force_new_epoch=False, sole_voter_since=lambda: None
     )
     await among_others.take("z", token)
     assert marker.marker == token

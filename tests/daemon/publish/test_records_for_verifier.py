@@ -21,7 +21,7 @@ WWW = lb("www.example.org", ep("tcp://192.0.2.1:80"))
         (VERIFIED_ZONE, True, True),
         (replace(VERIFIED_ZONE, in_flight=True), False, True),
         (replace(VERIFIED_ZONE, is_answered=False), False, True),
-        (replace(VERIFIED_ZONE, proxied=frozenset({"www.example.org"})), False, True),
+        (replace(VERIFIED_ZONE, proxied_lbs=frozenset({"www.example.org"})), False, True),
         # Clients still get the records from before writes began to fail.
         (replace(VERIFIED_ZONE, error="refused"), True, False),
         (replace(VERIFIED_ZONE, error="refused", in_flight=True), True, False),

@@ -7,7 +7,12 @@ from dataclasses import replace
 import trio
 import trio.testing
 
-from dnslb.daemon.publish.zone_worker import CUT_OFF_S_MAX, WRITE_S_MAX, WriteDrain, finish_writes
+from dnslb.daemon.publish.zone_worker import (
+    CANCEL_WAIT_S_MAX,
+    WRITE_S_MAX,
+    WriteDrain,
+    finish_writes,
+)
 from dnslb.model.dns.records import Plan
 from tests.daemon.publish.zone_worker_harness import ZoneWorkerHarness, zone_worker
 from tests.daemon.sample_data import lease, plan
@@ -84,7 +89,7 @@ async def test_handover_returns_only_after_all_writes_have_ended(autojump_clock:
 async def test_shutdown_waits_briefly_for_aborted_write_and_reports_it(
     autojump_clock: Clock,
 ) -> None:
-    for seconds, left in ((WRITE_S_MAX + CUT_OFF_S_MAX / 2, 0), (WRITE_S_MAX + 5, 1)):
+    for seconds, left in ((WRITE_S_MAX + CANCEL_WAIT_S_MAX / 2, 0), (WRITE_S_MAX + 5, 1)):
         async with zone_worker() as harness, trio.open_nursery() as nursery:
             nursery.start_soon(shielded_write, harness, seconds)
             await trio.testing.wait_all_tasks_blocked()

@@ -526,7 +526,7 @@ def results_by_label(harness: ZoneWorkerHarness) -> list[tuple[str, str]]:
     """Return the parts of the only write: the first labels of its names, and its result."""
     (event,) = harness.events
     assert isinstance(event, WriteEnded)
-    parts = event.outcome.parts()
+    parts = event.outcome.split_by_result()
     assert {part.plan.id for part in parts} == {event.outcome.plan.id}
     return [
         ("".join(c.key.name[0] for c in part.plan.changes), getattr(part.result, "kind", "written"))

@@ -51,7 +51,7 @@ async def zone_worker(
     """Run a `ZoneWorkerHarness`. ``options`` has more arguments for the worker's dependencies."""
     provider = provider or ScriptedProvider()
     clock, pauses, events = FakeClock(), dict[str, Pause](), list[Event]()
-    gate = WriteGate(clock, pauses=lambda: pauses)
+    gate = WriteGate(clock, get_pauses=lambda: pauses)
     gate.set_lease(lease())
     fence = ScriptedFence()
     context = WorkerContext(provider, gate, clock, events.append, lambda: 0.25, fence, **options)

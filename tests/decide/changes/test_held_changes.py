@@ -20,7 +20,7 @@ def assert_still_held(sim: ControllerSim, id_: str) -> None:
 def test_held_change_stays_visible_during_a_stall() -> None:
     sim = sim_with_held_change()
     (held_id,) = sim.held_ids()
-    sim.now = sim.now.later(3.0)
+    sim.now = sim.now.advanced_by(3.0)
     sim.feed(LoopStalled(3.0))
     assert_still_held(sim, held_id)
     sim.vote("a1", {})

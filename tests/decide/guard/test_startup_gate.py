@@ -30,7 +30,7 @@ def test_agents_that_never_finish_a_round_raise_a_critical_alert(
     if after_stall:
         sim.vote_all("up")
         sim.wait(100)
-        sim.now = sim.now.later(5.0)
+        sim.now = sim.now.advanced_by(5.0)
         sim.feed(LoopStalled(5.0, sim.now.mono))
     report_partial_rounds(sim, 25)
     assert "gate-closed" not in sim.kinds()

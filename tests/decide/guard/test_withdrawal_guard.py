@@ -48,10 +48,10 @@ def test_repeated_withdrawal_of_one_address_counts_once() -> None:
     guard = WithdrawalGuard()
     once = [withdrawal("w", 1, 0.1)]
     for elapsed_s in range(0, 60, 10):
-        now = NOW.later(elapsed_s)
+        now = NOW.advanced_by(elapsed_s)
         assert not apply_limits(guard, once, {"w": 10}, GuardSettings(1.0, 60.0), now)
     both = [withdrawal("w", 2, 0.1)]
-    assert apply_limits(guard, both, {"w": 10}, GuardSettings(1.0, 60.0), NOW.later(59))
+    assert apply_limits(guard, both, {"w": 10}, GuardSettings(1.0, 60.0), NOW.advanced_by(59))
 
 
 def test_held_withdrawal_stays_held_after_the_window_expires() -> None:
@@ -61,10 +61,10 @@ def test_held_withdrawal_stays_held_after_the_window_expires() -> None:
     held = apply_limits(guard, requests, {"w": 4}, GuardSettings(1.0), NOW)[key]
     for elapsed_s in (61, 200, 10_000, 10_000_000):
         rest = [requests[0]._replace(addresses=held)]
-        assert apply_limits(guard, rest, {"w": 2}, GuardSettings(1.0), NOW.later(elapsed_s)) == {
-            key: held
-        }
-    guard.release_held(key, held)
+        assert apply_limits(
+            guard, rest, {"w": 2}, GuardSettings(1.0), NOW.advanced_by(elapsed_s)
+        ) == {key: held}
+    guard.release_held_addresses(key, held)
     assert guard.episode(key) is None
 
 
@@ -75,7 +75,7 @@ def test_restored_guard_keeps_its_remaining_window_and_held_withdrawals() -> Non
     held = apply_limits(
         old_guard, [withdrawal("w", 3, 0.5)], {"w": 4}, GuardSettings(1.0, 60.0), NOW
     )[key]
-    snapshot = old_guard.to_stored({}, NOW.later(10))
+    snapshot = old_guard.to_stored({}, NOW.advanced_by(10))
     for age_s, budget in ((20.0, 0), (60.0, 2)):
         new_guard = WithdrawalGuard()
         new_guard.restore(snapshot, age_s, Now(5.0, 5.0, NOW.wall + 10 + age_s))
@@ -106,7 +106,7 @@ def test_stored_guard_state_is_small_and_yields_the_same_decisions() -> None:
             expected = apply_limits(guard, requests, published, limits, now)
             assert apply_limits(successor, requests, published, limits, now) == expected
             # A successor's successor, which never saw the whole window, too.
-            guard, now = successor, now.later(5)
+            guard, now = successor, now.advanced_by(5)
 
 
 def test_unread_zones_count_toward_the_total_with_their_last_written_records() -> None:
@@ -127,7 +127,7 @@ def test_unread_zones_count_toward_the_total_with_their_last_written_records() -
         zones=zones,
         records=old_sim.records,
         state=old_sim.state,
-        now=old_sim.now.later(100),
+        now=old_sim.now.advanced_by(100),
     )
     new_sim.hold_reads = True
     new_sim.start(guard_age_s=100)
@@ -235,6 +235,6 @@ def test_total_counts_names_that_were_published_after_the_window_opened() -> Non
     guard, limits = WithdrawalGuard(), GuardSettings(0.5)
     assert not apply_limits(guard, [withdrawal("w", 5)], {"w": 10}, limits, NOW)
     sixth = [withdrawal("w", 6)]
-    assert guard.needs_counts(sixth, limits, NOW)
+    assert guard.needs_published_counts(sixth, limits, NOW)
     assert not apply_limits(guard, sixth, {"w": 5, "new": 2}, limits, NOW)
     assert apply_limits(guard, [withdrawal("w", 7)], {"w": 4, "new": 2}, limits, NOW)

@@ -85,10 +85,10 @@ def test_stored_report_from_the_same_second_replaces_the_previous_report() -> No
     sim = start_sim()
     sent_wall = float(int(sim.now.wall))
     for late_s in (0.0, 0.9):
-        sim.now = sim.now.later(late_s)
+        sim.now = sim.now.advanced_by(late_s)
         for agent in ("a1", "a2"):
             sim.vote(agent, {}, sent_wall=sent_wall)
-    sim.now = sim.now.later(0.05)
+    sim.now = sim.now.advanced_by(0.05)
     for agent in ("a1", "a2"):
         sim.vote(agent, {A: "down"}, stored=True, sent_wall=sent_wall)
     assert sim.dns(WWW) == (B,)

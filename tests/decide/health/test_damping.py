@@ -20,13 +20,13 @@ def damper_after_flaps(policy: Policy, times: int) -> tuple[FlapDamper, Now]:
     damper.set_state("up", now)
     damper.settle(policy, True, now)
     for _ in range(times):
-        now = now.later(1)
+        now = now.advanced_by(1)
         damper.set_state("down", now)
         damper.settle(policy, True, now)
-        now = now.later(1)
+        now = now.advanced_by(1)
         damper.set_state("up", now)
         if (deadline := damper.settle(policy, False, now)) is not None:
-            now = now.later(deadline - now.mono)
+            now = now.advanced_by(deadline - now.mono)
             assert damper.settle(policy, False, now) is None
     return damper, now
 
@@ -53,8 +53,8 @@ def test_first_publication_is_not_counted_as_a_flap() -> None:
     policy = Policy()
     damper, now = damper_after_flaps(policy, 1)
     assert damper.flap_count(now.mono) == 0
-    damper.set_state("down", now.later(1))
-    damper.settle(policy, True, now.later(1))
+    damper.set_state("down", now.advanced_by(1))
+    damper.settle(policy, True, now.advanced_by(1))
     assert damper.flap_count(now.mono + 1) == 1
 
 
@@ -64,13 +64,13 @@ def test_a_follower_counts_a_flap_once(leader_is_first: bool) -> None:
     policy = Policy()
     leader, now = damper_after_flaps(policy, 1)
     follower, _ = damper_after_flaps(policy, 1)
-    now = now.later(1)
+    now = now.advanced_by(1)
     for damper in (leader, follower)[: 1 if leader_is_first else 2]:
         damper.set_state("down", now)
         damper.settle(policy, True, now)
     stored = leader.to_flaps(now.mono)
     assert stored is not None
-    now = now.later(0.1)
+    now = now.advanced_by(0.1)
     follower.restore(stored, 0.1, now.mono)
     follower.set_state("down", now)
     follower.settle(policy, True, now)
@@ -81,7 +81,7 @@ def test_transitions_between_unknown_and_up_are_not_flaps() -> None:
     policy = Policy()
     damper, now = damper_after_flaps(policy, 1)
     for state in ("unknown", "up") * 20:
-        now = now.later(1)
+        now = now.advanced_by(1)
         damper.set_state(state, now)
         damper.settle(policy, True, now)
     assert damper.flap_count(now.mono) == 0
@@ -126,19 +126,19 @@ def recovery_delays(
     damper.set_state("up", now)
     damper.settle(policy, True, now)
     for _ in range(failures):
-        now = now.later(uptime_s)
+        now = now.advanced_by(uptime_s)
         damper.set_state("down", now, is_overridden=is_overridden)
         damper.settle(policy, True, now)
-        now = now.later(2)
+        now = now.advanced_by(2)
         damper.set_state("up", now)
         deadline = damper.settle(policy, False, now)
         delays.append(0.0 if deadline is None else deadline - now.mono)
-        now = now.later(delays[-1])
+        now = now.advanced_by(delays[-1])
         damper.settle(policy, False, now)
         if restarts:
             stored, damper = damper.to_flaps(now.mono), FlapDamper()
             assert stored is not None
-            now = now.later(1)
+            now = now.advanced_by(1)
             damper.restore(stored, 1, now.mono)
             damper.set_state("up", now)
             damper.settle(policy, True, now)
@@ -188,15 +188,15 @@ def test_restarting_a_drained_server_is_not_counted_as_a_flap() -> None:
 
 def test_failure_during_the_recovery_delay_keeps_the_flap_count_from_decaying() -> None:
     damper, now = damper_after_flaps(IMMEDIATE_RECOVERY, 3)
-    damper.set_state("down", now.later(1))
-    damper.settle(IMMEDIATE_RECOVERY, True, now.later(1))
+    damper.set_state("down", now.advanced_by(1))
+    damper.settle(IMMEDIATE_RECOVERY, True, now.advanced_by(1))
     flaps = damper.flap_count(now.mono + 1)
     for _ in range(1000):
-        now = now.later(2)
+        now = now.advanced_by(2)
         damper.set_state("up", now)
         assert damper.settle(IMMEDIATE_RECOVERY, False, now) is not None
-        damper.set_state("down", now.later(1))
-        damper.settle(IMMEDIATE_RECOVERY, False, now.later(1))
+        damper.set_state("down", now.advanced_by(1))
+        damper.settle(IMMEDIATE_RECOVERY, False, now.advanced_by(1))
     assert damper.flap_count(now.mono + 1) == flaps
 
 
@@ -207,13 +207,13 @@ def test_follower_counts_a_failure_once(leader_is_first: bool) -> None:
         damper.set_state("up", now)
         damper.settle(IMMEDIATE_RECOVERY, True, now)
     for failures in range(1, 5):
-        now = now.later(400)
+        now = now.advanced_by(400)
         for damper in (leader, follower)[: 1 if leader_is_first else 2]:
             damper.set_state("down", now)
             damper.settle(IMMEDIATE_RECOVERY, True, now)
         if (stored := leader.to_flaps(now.mono)) is not None:
             follower.restore(stored, 0.1, now.mono + 0.1)
-        now = now.later(0.1)
+        now = now.advanced_by(0.1)
         follower.set_state("down", now)
         follower.settle(IMMEDIATE_RECOVERY, True, now)
         assert (
@@ -221,7 +221,7 @@ def test_follower_counts_a_failure_once(leader_is_first: bool) -> None:
             == leader.recent_failure_count(now.mono)
             == failures
         )
-        now = now.later(2)
+        now = now.advanced_by(2)
         for damper in (leader, follower):
             damper.set_state("up", now)
             damper.settle(IMMEDIATE_RECOVERY, True, now)

@@ -15,4 +15,4 @@ def test_down_vote_without_a_reason_is_not_taken_for_a_success():
         for vote, reasons in ((UP, {}), (DOWN, {0: not_found}), (DOWN, {}))
     ]
     details = VoteDetails(monitors, tuple((one.votes, one) for one in reports))
-    assert details.failures(0) == [None, not_found]
+    assert details.agent_results(0) == [None, not_found]

@@ -15,7 +15,7 @@ from dnslb.decide.selection.inputs import (
     SelectionInput,
 )
 from dnslb.decide.selection.result import DesiredAddresses, Why
-from dnslb.decide.status.selection_text import OMISSION_TEXTS, SelectionText
+from dnslb.decide.status.selection_text import OMISSION_TEXTS, SelectionExplainer
 from dnslb.model.balancers.loadbalancer import Policy
 from tests.tidy import ROOT
 
@@ -45,13 +45,13 @@ def select(
     unchecked: Collection[str] = (),
     **policy: object,
 ) -> Selection:
-    published = (*(c.address for c in candidates if c.published), *also_in_dns)
+    published = (*(c.address for c in candidates if c.is_in_dns), *also_in_dns)
     inputs = SelectionInput(Policy(**policy), candidates, published, history or AddressHistory())
     desired = choose_addresses(inputs)
     healthy = frozenset(c.address for c in candidates if c.state == "healthy")
     explained = {a for a, why in desired.omission_reasons(healthy).items() if why in OMISSION_TEXTS}
     assert explained == healthy.difference(desired.addresses), "OMISSION_TEXTS lacks a reason"
-    return Selection(desired.addresses, SelectionText(inputs, desired, unchecked).sentence())
+    return Selection(desired.addresses, SelectionExplainer(inputs, desired, unchecked).sentence())
 
 
 def test_safety_page_lists_the_rules_in_the_order_of_the_code() -> None:
@@ -121,7 +121,7 @@ def test_explanation_never_claims_dns_is_unchanged_when_an_address_is_withdrawn(
         for priority, address in enumerate((A, B, C))
     ]
     for candidates in product(*of_each):
-        published = [*(c.address for c in candidates if c.published), "192.0.2.9"]
+        published = [*(c.address for c in candidates if c.is_in_dns), "192.0.2.9"]
         selection = select(*candidates, also_in_dns=["192.0.2.9"])
         if not {*published} <= {*selection.addresses}:
             assert "DNS is unchanged" not in selection.sentence, (candidates, selection)

@@ -132,7 +132,7 @@ def test_an_unknown_site_is_refused(subject: str) -> None:
 def test_site_drain_without_expiry_raises_an_alert_with_the_clear_command() -> None:
     sim = start_sim(balancer(WWW, site_endpoint("fra", FRA_1), site_endpoint("ams", AMS_1)))
     assert sim.command("drain", "site:fra").ok
-    sim.now = sim.now.later(7 * 86400)
+    sim.now = sim.now.advanced_by(7 * 86400)
     sim.feed(DeadlineReached())
     (alert,) = [alert for alert in sim.status.attention if alert.kind == "endless-drain"]
     assert alert.next == "dnslbctl clear site:fra"

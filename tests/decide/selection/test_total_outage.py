@@ -40,7 +40,7 @@ def restart(old_sim: ControllerSim, *, down_s: float = 1.0, **options: object) -
         replace(old_sim.settings, **options),  # type: ignore[arg-type]
         records=old_sim.records,
         state=old_sim.state,
-        now=old_sim.now.later(down_s),
+        now=old_sim.now.advanced_by(down_s),
     )
     return new_sim.start(guard_age_s=down_s)
 

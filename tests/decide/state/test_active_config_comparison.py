@@ -119,7 +119,7 @@ def test_active_config_is_stored_and_replicated() -> None:
     saved = state_codec.SavedState(sim.state)
     assert state_codec.from_bytes(state_codec.to_bytes(saved), "here").state == sim.state
     change = ActivateConfig(precedent)
-    data = state_machine.to_bytes((change,), proposer="n1", wall=1.0)
+    data = state_machine.to_bytes((change,), proposer="n1", now_wall=1.0)
     applied = state_machine.ReplicatedStateMachine().apply(1, data)
     assert applied.checkpoint.precedent == precedent
     later = sim.commits[-1].changes[0]

@@ -18,7 +18,7 @@ from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.journal.codec import line_format
 from dnslb.journal.codec.input_codec import EventReader, EventWriter
 from dnslb.model.applied_commands import AppliedCommands
-from dnslb.model.command_stamp import Stamp, earliest
+from dnslb.model.command_stamp import Stamp, earliest_stamp
 from dnslb.model.operator_commands import HISTORY_MAX, Command, CommandKind
 from tests.decide.changes.held_change_setup import sim_with_held_change
 from tests.decide.changes.released_name_setup import OLD_NAME, sim_with_released_name
@@ -42,7 +42,7 @@ def sim() -> ControllerSim:
 def stamp_command(sim: ControllerSim, line: str, **fields: object) -> Command:
     """Stamp a command, given as ``KIND [SUBJECT [LB]]``, without sending it."""
     kind, *args = line.split()
-    sim.now = sim.now.later(0.001)
+    sim.now = sim.now.advanced_by(0.001)
     stamp = Stamp.make(sim.state.operator.revision, sim.token, sim.now.boot)
     id_, lb = str(next(_sequence_numbers)), args[1] if args[1:] else None
     command = Command(kind, tuple(args[:1]), "kim", id_, lb, **fields)  # type: ignore[arg-type]
@@ -223,9 +223,9 @@ def test_stamp_is_not_backdated_for_commands_of_its_own_lease(sim: ControllerSim
 
 def test_stamp_that_a_former_leader_made_late_gives_way_to_a_backdated_one() -> None:
     late = Stamp(5, "1-a", 900)
-    assert earliest(late, Stamp(4, "2-b", 100)) == Stamp(4, "2-b", 100)
-    assert earliest(late, Stamp(5, "2-b", 100)) == late
-    assert earliest(late, Stamp(4, "1-a", 100)) == Stamp(4, "1-a", 100)
+    assert earliest_stamp(late, Stamp(4, "2-b", 100)) == Stamp(4, "2-b", 100)
+    assert earliest_stamp(late, Stamp(5, "2-b", 100)) == late
+    assert earliest_stamp(late, Stamp(4, "1-a", 100)) == Stamp(4, "1-a", 100)
 
 
 @pytest.mark.parametrize("line", [f"drain {B}", "pause", f"clear {B}"])
@@ -340,11 +340,11 @@ def test_history_survives_the_raft_log_and_the_journal(sim: ControllerSim) -> No
         run(sim, "resume")
         changes = sim.commits[-1].changes
         assert (
-            state_machine.from_bytes(state_machine.to_bytes(changes, proposer="", wall=0))[2]
+            state_machine.from_bytes(state_machine.to_bytes(changes, proposer="", now_wall=0))[2]
             == changes
         )
         assert state_machine.version_needed(changes) == 1, "every release can apply it"
-        (line,) = writer.lines(Committed(1, sim.state), sim.now)
+        (line,) = writer.encode_event(Committed(1, sim.state), sim.now)
         sizes.append(len(line_format.to_bytes(line)))
         assert reader.decode(line) == Committed(1, sim.state)
     assert sizes[-1] < sizes[1] + 50, "the journal stores each command only once"

@@ -99,7 +99,7 @@ def test_override_of_an_endpoint_removed_from_the_config_can_be_cleared(
     rest = [balancer(WWW, B)] if leaves == "endpoint" else []
     sim.settings = settings(*rest, other, download_interval_s=86400.0)
     sim.feed(SettingsChanged(sim.settings))
-    sim.now = sim.now.later(7 * 86400)
+    sim.now = sim.now.advanced_by(7 * 86400)
     sim.feed(DeadlineReached())
     (alert,) = [alert for alert in sim.status.attention if alert.kind == "endless-drain"]
     args = shlex.split(alert.next)

@@ -152,15 +152,15 @@ def test_commits_that_no_write_awaits_are_throttled_on_a_slow_store() -> None:
         store.decisions.set_owned(RRsetKey(WWW, "A"), OwnedRRset("example.org", 60, (value,)))
 
     change(A)
-    (commit,) = store.propose_decisions((), now, awaited=False)
-    now = now.later(1.0)
+    (commit,) = store.propose_decisions((), now, is_urgent=False)
+    now = now.advanced_by(1.0)
     store.on_committed(commit.ticket, StoredState(), now)
     change(B)
-    assert store.propose_decisions((), now, awaited=False) == []
-    deadline = store.next_due(now)
+    assert store.propose_decisions((), now, is_urgent=False) == []
+    deadline = store.next_due_mono(now)
     assert deadline is not None
     assert now.mono + 5 < deadline < now.mono + 20
-    assert store.propose_decisions((), now.later(deadline - now.mono), awaited=False)
+    assert store.propose_decisions((), now.advanced_by(deadline - now.mono), is_urgent=False)
 
 
 def test_commit_that_a_write_awaits_is_not_throttled() -> None:
@@ -169,5 +169,5 @@ def test_commit_that_a_write_awaits_is_not_throttled() -> None:
     for value in (A, B):
         store.decisions.set_owned(RRsetKey(WWW, "A"), OwnedRRset("example.org", 60, (value,)))
         (commit,) = store.propose_decisions((), now)
-        now = now.later(1.0)
+        now = now.advanced_by(1.0)
         store.on_committed(commit.ticket, StoredState(), now)

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.daemon.notify.problems import problems_in
+from dnslb.daemon.notify.problems import problems_by_key
 from dnslb.decide.changes import plan
 from dnslb.decide.events_and_actions import (
     LeaseChanged,
@@ -91,7 +91,7 @@ def test_bug_in_address_selection_is_caught(monkeypatch):
 
 def test_bug_in_the_planner_is_caught(monkeypatch):
     sim = healthy_sim()
-    monkeypatch.setattr(plan, "_compare", lambda *_: [])
+    monkeypatch.setattr(plan, "_diff_lb", lambda *_: [])
     sim.vote_all({A: "down"})
     assert "report it as a bug" in assert_fires_after(sim, 30).sentence
 
@@ -214,7 +214,7 @@ def test_obstacle_with_its_own_critical_alert_is_the_only_notification(obstacle)
     assert alert.part_of is not None
     status = replace(sim.status, attention=tuple(linked_alerts(sim)))
     critical_alerts = {
-        p.alert[1:3] for p in problems_in(status).values() if p.severity == "critical"
+        p.alert[1:3] for p in problems_by_key(status).values() if p.severity == "critical"
     }
     assert len(critical_alerts) == 1
     assert ("failover-blocked", WWW) not in critical_alerts

@@ -7,7 +7,7 @@ from dataclasses import replace
 import msgspec
 import pytest
 
-from dnslb.daemon.commands.propagation_wait import effective_wall
+from dnslb.daemon.commands.propagation_wait import effective_at_wall
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Command
 from dnslb.model.state.stored_state import OwnedRRset
@@ -38,7 +38,7 @@ def restart(old_sim: ControllerSim) -> ControllerSim:
 def drain_wait_s(sim: ControllerSim) -> float:
     """Drain an address, and return how long clients may still use it."""
     response = sim.command("drain", B)
-    done_wall = effective_wall(sim.status, Command("drain", (B,), "kim"), response, sim.now.wall)
+    done_wall = effective_at_wall(sim.status, Command("drain", (B,), "kim"), response, sim.now.wall)
     assert done_wall is not None
     return done_wall - sim.now.wall
 

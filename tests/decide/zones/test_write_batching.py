@@ -12,9 +12,9 @@ def write_pauses(upload_s, min_pause_s, *waits_s):
     """Return the pause after each write, which comes this long after the previous pause."""
     zone, now, pauses_s = ZoneState("example.org"), 1000.0, []
     for wait_s in (0.0, *waits_s):
-        now = max(now, zone.may_write_at(upload_s)) + wait_s
+        now = max(now, zone.next_write_mono(upload_s)) + wait_s
         zone.note_write(min_pause_s, now)
-        pauses_s.append(round(zone.may_write_at(upload_s) - now, 6))
+        pauses_s.append(round(zone.next_write_mono(upload_s) - now, 6))
     return pauses_s
 
 

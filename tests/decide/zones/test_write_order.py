@@ -113,7 +113,11 @@ def test_failover_with_its_replacement_is_sent_ahead_of_new_names(cause: str) ->
     else:
         sim.vote_all({A: "down"})
     (change,) = sim.queued_plans[-1].changes
-    assert (change.withdrawn, change.added, sim.queued_plans[-1].is_failover) == ((A,), (B,), True)
+    assert (change.withdrawals, change.added, sim.queued_plans[-1].is_failover) == (
+        (A,),
+        (B,),
+        True,
+    )
 
 
 def test_failovers_are_sent_in_the_order_in_which_they_became_due() -> None:
@@ -123,7 +127,7 @@ def test_failovers_are_sent_in_the_order_in_which_they_became_due() -> None:
     quarantine.set_pending([api], set(), Now(0, 0, 0))
     quarantine.set_pending([api, www], {WWW}, Now(1, 1, 1))
     quarantine.set_pending([api, www], {WWW, api.key.name}, now := Now(2, 2, 2))
-    assert quarantine.select(now, lambda changes: True, batch_max=10) == [www, api]
+    assert quarantine.select_changes(now, lambda changes: True, batch_max=10) == [www, api]
 
 
 def test_moving_names_to_another_healthy_server_is_not_a_failover() -> None:
@@ -162,7 +166,9 @@ def test_overdue_changes_join_the_failovers_if_those_never_end() -> None:
     for second in range(int(OVERDUE_S) + 4):
         now = Now(second, second, second)
         quarantine.set_pending([*pending_changes, creation(WWW)], {WWW}, now)
-        first_batch, *other_batches = quarantine.select(now, lambda changes: True, batch_max=10)
+        first_batch, *other_batches = quarantine.select_changes(
+            now, lambda changes: True, batch_max=10
+        )
         assert first_batch.key.name == WWW
         quarantine.record_success([first_batch, *other_batches])
         pending_changes = [change for change in pending_changes if change not in other_batches]

@@ -28,7 +28,7 @@ class SlowLookupSim(ControllerSim):
         """Complete the initial zone lookups one by one."""
         actions: list[Action] = []
         for name in self.pending_names:
-            self.now = self.now.later(lookup_s)
+            self.now = self.now.advanced_by(lookup_s)
             actions += self.feed(ZoneLookupEnded(name, "example.org"))
         return actions
 

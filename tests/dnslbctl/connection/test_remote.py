@@ -99,7 +99,7 @@ def test_client_certificate_rejected_by_the_member_is_reported(
         CertificateRequest("eve", "operator"), trusted_ca=trusted_ca
     )
     old_pki = Pki(tmp_path / "old", age_days=9)
-    expired_cert = old_pki.issue(CertificateRequest("bob", "operator", days=1))
+    expired_cert = old_pki.issue(CertificateRequest("bob", "operator", valid_days=1))
     for files, reason in (
         (untrusted_cert, "it rejected the client certificate: unknown CA"),
         (replace(expired_cert, ca=trusted_ca), "it rejected the client certificate: unknown CA"),
@@ -117,8 +117,10 @@ def test_client_certificate_rejected_by_the_member_is_reported(
 def test_expired_client_or_server_certificate_is_reported(cli: CliRunner, tmp_path: Path) -> None:
     old_pki = Pki(tmp_path / "old", age_days=9)
     server = old_pki.issue(CertificateRequest("fra-1", "member", ("127.0.0.1",)))
-    expired_client = old_pki.issue(CertificateRequest("bob", "operator", days=1))
-    expired_server = old_pki.issue(CertificateRequest("fra-2", "member", ("127.0.0.1",), days=1))
+    expired_client = old_pki.issue(CertificateRequest("bob", "operator", valid_days=1))
+    expired_server = old_pki.issue(
+        CertificateRequest("fra-2", "member", ("127.0.0.1",), valid_days=1)
+    )
     with running_members(
         valid_member := Member(tmp_path / "a", server),
         expired_member := Member(tmp_path / "b", expired_server),

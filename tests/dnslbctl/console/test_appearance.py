@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from dnslbctl.console.terminal.styles import DARK, LIGHT, Palette
+from dnslbctl.console.terminal.styles import DARK_PALETTE, LIGHT_PALETTE, Palette
 from dnslbctl.text.output import Terminal
 from tests.dnslbctl.console.driver import ConsoleDriver, run_console
 from tests.dnslbctl.console.sample_data import BUSY_STATUS, DRAIN_OVERRIDE, endpoint_views
@@ -87,7 +87,7 @@ def contrast(colour_a: str, colour_b: str) -> float:
     return (brighter + 0.05) / (darker + 0.05)
 
 
-@pytest.mark.parametrize("palette", [DARK, LIGHT], ids=["dark", "light"])
+@pytest.mark.parametrize("palette", [DARK_PALETTE, LIGHT_PALETTE], ids=["dark", "light"])
 def test_every_text_colour_has_enough_contrast_on_every_background(palette: Palette) -> None:
     colour_names = ("foreground", "muted", "blue", "orange", "vermilion", "purple")
     text_colours = {name: getattr(palette, name) for name in colour_names}
@@ -121,9 +121,9 @@ def test_a_theme_is_changed_while_it_runs(daemon: Daemon) -> None:
     async def scenario(driver: ConsoleDriver) -> None:
         driver.console.theme = "dnslb-light"
         await driver.settle()
-        assert driver.console.styler.palette is LIGHT
+        assert driver.console.styler.palette is LIGHT_PALETTE
         colour = driver.console.styler.style("bad").color
         assert colour is not None
-        assert colour.name == LIGHT.vermilion
+        assert colour.name == LIGHT_PALETTE.vermilion
 
     run_console(daemon.path, scenario)

@@ -26,7 +26,7 @@ def test_name_covered_by_a_wildcard_is_not_shown_as_an_outage(
     if is_rejected:
         assert sim.command("drop", *sim.held_ids()).ok
     model = ViewModel()
-    model.apply(event_data(b"".join(snapshot_chunks(1, watch_state(sim.status)))))
+    model.apply_event(event_data(b"".join(snapshot_chunks(1, watch_state(sim.status)))))
     formatter = RowFormatter(model, Terminal(width=120, colour=True, unicode=True))
     [[_, (text, _)]] = client_impact_lines(model, formatter)
     assert text == f"clients may be affected: {SHOP} {impact}"

@@ -40,8 +40,8 @@ def model_with_alert(alert: StatusAlert, cluster: ClusterView = RAFT_VIEW) -> Vi
     status = replace(BUSY_STATUS, attention=(alert,))
     message = status_message(instance_info("raft"), status, cluster, NOW)
     model = ViewModel()
-    state = replace(watch_state(status), cluster=cluster, message=message)
-    model.apply(event_data(b"".join(snapshot_chunks(1, state))))
+    state = replace(watch_state(status), cluster=cluster, status_msg=message)
+    model.apply_event(event_data(b"".join(snapshot_chunks(1, state))))
     return model
 
 

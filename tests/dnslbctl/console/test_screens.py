@@ -19,7 +19,7 @@ from textual.message_pump import MessagePump
 
 from dnslb.model.election.cluster import ClusterView, MemberView
 from dnslb.model.views.status import StatusAlert
-from dnslbctl.console.columns import columns
+from dnslbctl.console.columns import pane_columns
 from dnslbctl.console.panes import header_content
 from dnslbctl.console.rows import RowFormatter
 from dnslbctl.state.viewmodel import BalancerModel, EndpointRow, ViewModel
@@ -340,7 +340,7 @@ def test_agent_column_titles_are_distinct(
     model.agents = [{"name": name} for name in names]  # type: ignore[typeddict-item]
     titles = [
         column.title
-        for column in columns(
+        for column in pane_columns(
             "endpoints", RowFormatter(model, Terminal(width=120, colour=True, unicode=True)), 120
         )
     ]
@@ -351,7 +351,7 @@ def test_the_column_of_one_agent_s_votes_is_called_vote() -> None:
     model = ViewModel()
     model.agents = [{"name": "solo"}]  # type: ignore[typeddict-item]
     formatter = RowFormatter(model, Terminal(width=80, colour=True, unicode=True))
-    endpoint_columns = columns("endpoints", formatter, 76)
+    endpoint_columns = pane_columns("endpoints", formatter, 76)
     assert [column.title for column in endpoint_columns] == [
         "endpoint",
         "state",

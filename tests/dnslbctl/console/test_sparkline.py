@@ -10,7 +10,7 @@ from dnslb.control.watch import snapshot_chunks
 from dnslb.model.views.status import Status
 from dnslb.model.votes.health import DOWN, UP
 from dnslb.model.votes.recent_votes import MINUTES, RecentVotes
-from dnslbctl.console.columns import columns
+from dnslbctl.console.columns import pane_columns
 from dnslbctl.console.rows import RowFormatter
 from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text import sparkline
@@ -35,19 +35,19 @@ CURRENT_MINUTE = int(NOW_WALL // 60)
 def test_health_sparkline_marks_minutes_with_failures(
     values: list[float | None], unicode_text: str, ascii_text: str
 ) -> None:
-    assert sparkline.health_sparkline(values, unicode=True) == unicode_text
-    assert sparkline.health_sparkline(values, unicode=False) == ascii_text
+    assert sparkline.health_sparkline(values, use_unicode=True) == unicode_text
+    assert sparkline.health_sparkline(values, use_unicode=False) == ascii_text
 
 
 def test_duration_sparkline_uses_fixed_scale() -> None:
     seconds = [0, 0.4, 0.5, 1.2, 3, 7, 12, 45, 60, 4000]
-    assert sparkline.duration_sparkline(seconds, unicode=True) == "▁▁▂▃▄▅▆▇██"
-    assert sparkline.duration_sparkline(seconds, unicode=False) == "1123456788"
+    assert sparkline.duration_sparkline(seconds, use_unicode=True) == "▁▁▂▃▄▅▆▇██"
+    assert sparkline.duration_sparkline(seconds, use_unicode=False) == "1123456788"
 
 
 def model_of(status: Status) -> ViewModel:
     model = ViewModel()
-    model.apply(event_data(b"".join(snapshot_chunks(1, watch_state(status)))))
+    model.apply_event(event_data(b"".join(snapshot_chunks(1, watch_state(status)))))
     return model
 
 
@@ -87,7 +87,7 @@ def test_sparkline_column_is_hidden_for_older_daemon() -> None:
         model = model_of(status)
         model.has_history = has_history
         formatter = RowFormatter(model, Terminal(width=80, colour=True, unicode=True))
-        titles = [column.title for column in columns("endpoints", formatter, 78)]
+        titles = [column.title for column in pane_columns("endpoints", formatter, 78)]
         assert ("down, 10m" in titles) == has_history
         assert len(formatter.endpoint(NAME)) == len(titles)
         assert len(formatter.endpoint((NAME, "tcp://192.0.2.1:80"))) == len(titles)

@@ -54,7 +54,7 @@ def test_response_that_arrives_after_the_console_starts_is_not_shown(
             return super().get(target)
 
     splash_screen = SplashScreen(SlowClient(str(daemon.path), 10.0), TERMINAL)
-    splash_screen.end()
+    splash_screen.stop_drawing()
     may_respond.set()
     assert any(threading.active_count() <= thread_count for _ in poll_attempts())
     assert capsys.readouterr().out == ""

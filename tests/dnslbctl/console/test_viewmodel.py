@@ -47,8 +47,8 @@ def model_contents(model: ViewModel) -> object:
             name: (b.head, b.rows, b.ordered_keys, b.urgency, b.up_count)
             for name, b in model.lbs.items()
         },
-        [b.name for b in model.balancers()],
-        [b.name for b in model.balancers(by_name=True)],
+        [b.name for b in model.sorted_balancers()],
+        [b.name for b in model.sorted_balancers(by_name=True)],
         {k: v for k, v in model.status.items() if k not in ("at", "revision", "uptime_seconds")},
         model.agents,
         model.members,
@@ -65,7 +65,7 @@ def test_applying_deltas_equals_fresh_snapshot() -> None:
     old_state = watch_state(status)
     model = ViewModel()
     assert not model.has_data
-    model.apply(event_data(b"".join(snapshot_chunks(1, old_state))))
+    model.apply_event(event_data(b"".join(snapshot_chunks(1, old_state))))
     delta_count = 0
     for step in range(2, 120):
         lbs = dict(status.loadbalancers)
@@ -100,9 +100,9 @@ def test_applying_deltas_equals_fresh_snapshot() -> None:
         new_state = watch_state(status, step)
         event = events(old_state, new_state, endpoint_index, step)
         delta_count += "row" not in event
-        model.apply(event)
+        model.apply_event(event)
         fresh_model = ViewModel()
-        fresh_model.apply(event_data(b"".join(snapshot_chunks(1, new_state))))
+        fresh_model.apply_event(event_data(b"".join(snapshot_chunks(1, new_state))))
         assert model_contents(model) == model_contents(fresh_model), step
         old_state = new_state
     assert delta_count > 60, "most of it came as deltas"
@@ -111,15 +111,15 @@ def test_applying_deltas_equals_fresh_snapshot() -> None:
 def test_apply_returns_the_parts_that_changed() -> None:
     status = make_status(lb("a", ep("tcp://192.0.2.1:80")))
     model = ViewModel()
-    changed_parts = model.apply(snapshot(status))
+    changed_parts = model.apply_event(snapshot(status))
     assert changed_parts == {
         *("status", "agents", "members", "changes", "orders", "events", "rows", "names")
     }
-    assert model.apply({"seq": 2, "at": "2026-01-01T00:00:01Z"}) == frozenset()
+    assert model.apply_event({"seq": 2, "at": "2026-01-01T00:00:01Z"}) == frozenset()
     assert model.now_s(2.5) == NOW.wall + 3.5
-    assert model.apply({"seq": 3, "at": model.at, "gone": ["nobody"]}) == {"rows"}
-    assert model.apply({"seq": 4, "at": model.at, "gone": ["a"]}) == {"rows", "names"}
-    assert model.balancers() == []
+    assert model.apply_event({"seq": 3, "at": model.timestamp, "gone": ["nobody"]}) == {"rows"}
+    assert model.apply_event({"seq": 4, "at": model.timestamp, "gone": ["a"]}) == {"rows", "names"}
+    assert model.sorted_balancers() == []
 
 
 def test_rows_are_read_by_the_names_of_their_fields() -> None:
@@ -127,14 +127,14 @@ def test_rows_are_read_by_the_names_of_their_fields() -> None:
     assert EndpointRow._fields == WATCH_ROW
     status = make_status(lb("a", ep("tcp://192.0.2.1:80", "down")))
     reference_model = ViewModel()
-    reference_model.apply(snapshot(status))
+    reference_model.apply_event(snapshot(status))
     for names in ([*WATCH_ROW, "new"], ["new", *reversed(WATCH_ROW)]):
         event = snapshot(status)
         values = {**dict(zip(WATCH_ROW, event["lbs"]["a"]["rows"][0], strict=True)), "new": 1}
         event["row"] = names
         event["lbs"]["a"]["rows"] = [[values[name] for name in names]]
         model = ViewModel()
-        model.apply(event)
+        model.apply_event(event)
         assert model.lbs["a"].rows == reference_model.lbs["a"].rows
 
 
@@ -146,13 +146,13 @@ def endpoint_at_site(url: str, site: str, state: VerdictState = "up") -> Endpoin
 def test_site_is_none_with_older_daemon() -> None:
     event = snapshot(make_status(lb("a", endpoint_at_site("tcp://192.0.2.1:80", "fra"))))
     model = ViewModel()
-    model.apply(event)
+    model.apply_event(event)
     assert [row.site for row in model.lbs["a"].rows] == ["fra"]
     site_index = event["row"].index("site")
     event["row"] = event["row"][:site_index]
     event["lbs"]["a"]["rows"] = [list(model.lbs["a"].rows[0])[:site_index]]
     older_model = ViewModel()
-    older_model.apply(event)
+    older_model.apply_event(event)
     assert [row.site for row in older_model.lbs["a"].rows] == [None]
 
 
@@ -163,7 +163,7 @@ def test_a_whole_site_can_be_drained() -> None:
         lb("a", endpoint_at_site(first_url, "fra"), endpoint_at_site(shared_url, "ams")),
         lb("b", endpoint_at_site(first_url, "fra"), endpoint_at_site(shared_url, "ams", "down")),
     )
-    model.apply(snapshot(status))
+    model.apply_event(snapshot(status))
     row = model.lbs["a"].rows[0]
     form = drain_form(("a", row.id), row)
     request_preview(form, model, status)
@@ -186,7 +186,7 @@ def test_extending_site_drain_keeps_its_original_scope() -> None:
         view = endpoint_at_site("tcp://192.0.2.1:80", "fra")._replace(override=override)
         model = ViewModel()
         operator = OperatorState(overrides={override.key: override})
-        model.apply(snapshot(make_status(lb("a", view), operator=operator)))
+        model.apply_event(snapshot(make_status(lb("a", view), operator=operator)))
         row = model.lbs["a"].rows[0]
         form = active_drain_form(("a", row.id), row.override, model)
         evaluation = form.evaluate({"act": "drain", "for": "2h", "reason": "power"}, model)
@@ -201,7 +201,7 @@ def test_forms_select_the_override_of_an_earlier_check() -> None:
         "a", "tcp://192.0.2.1:80", "drain", "power", "kim", NOW_WALL, match="address"
     )
     view, model = ep("tcp://192.0.2.1:8080", override=override), ViewModel()
-    model.apply(
+    model.apply_event(
         snapshot(make_status(lb("a", view), operator=OperatorState({override.key: override})))
     )
     row = model.lbs["a"].rows[0]
@@ -223,9 +223,11 @@ def test_override_that_matches_nothing_is_marked() -> None:
         ),
         ViewModel(),
     )
-    model.apply(snapshot(make_status(lb("a", ep(matched_override.endpoint)), operator=operator)))
+    model.apply_event(
+        snapshot(make_status(lb("a", ep(matched_override.endpoint)), operator=operator))
+    )
     terminal = Terminal(width=None, colour=False, unicode=False)
-    rows = overrides_page(model.overrides, model.at, terminal)[1:]
+    rows = overrides_page(model.overrides, model.timestamp, terminal)[1:]
     assert [f"{unmatched_override.endpoint} (matches nothing)" in row for row in rows] == [
         True,
         False,
@@ -239,7 +241,7 @@ def test_held_returns_of_a_site_are_approved_together() -> None:
     alert = StatusAlert("warning", "held-return", "site:fra", 0.0, "192.0.2.1 lives again", "")
     model = ViewModel()
     status = make_status(lb("a", ep("tcp://192.0.2.1:80")), attention=(alert,))
-    model.apply(snapshot(status))
+    model.apply_event(snapshot(status))
     form = republish_form(model.status["attention"][0])
     request_preview(form, model, status)
     body = form.evaluate({"act": "approve"}, model).request.body
@@ -256,11 +258,13 @@ def test_the_most_urgent_comes_first() -> None:
         ep("tcp://192.0.2.4:80", "down", published=True),
     ]
     model = ViewModel()
-    model.apply(snapshot(make_status(lb("b", endpoints[0]), lb("a", *endpoints, state="degraded"))))
-    assert [b.name for b in model.balancers()] == ["a", "b"]
+    model.apply_event(
+        snapshot(make_status(lb("b", endpoints[0]), lb("a", *endpoints, state="degraded")))
+    )
+    assert [b.name for b in model.sorted_balancers()] == ["a", "b"]
     assert [id_[-4] for _, id_ in model.lbs["a"].ordered_keys] == [*"4321"]
     assert model.lbs["a"].up_count == 1
-    assert model.find(("a", "tcp://192.0.2.3:80")) == model.lbs["a"].rows[2]
+    assert model.find_endpoint(("a", "tcp://192.0.2.3:80")) == model.lbs["a"].rows[2]
 
 
 def test_events_survive_snapshot_and_reset_after_daemon_restart() -> None:
@@ -269,26 +273,26 @@ def test_events_survive_snapshot_and_reset_after_daemon_restart() -> None:
 
     status = make_status(lb("a", ep("tcp://192.0.2.1:80")))
     model = ViewModel()
-    model.apply({**snapshot(status), "events": [event(1, "a"), event(2, "b")]})
-    model.apply({"seq": 2, "at": model.at, "events": [event(3, "c")]})
-    model.apply({**snapshot(status), "events": [event(3, "c"), event(4, "d")]})
+    model.apply_event({**snapshot(status), "events": [event(1, "a"), event(2, "b")]})
+    model.apply_event({"seq": 2, "at": model.timestamp, "events": [event(3, "c")]})
+    model.apply_event({**snapshot(status), "events": [event(3, "c"), event(4, "d")]})
     assert [entry["message"] for entry in model.events] == [*"abcd"]
-    model.apply({**snapshot(status), "events": [event(1, "e"), event(2, "f"), event(3, "g")]})
+    model.apply_event({**snapshot(status), "events": [event(1, "e"), event(2, "f"), event(3, "g")]})
     assert [entry["message"] for entry in model.events] == [*"efg"]
 
 
 def test_snapshot_of_same_endpoints_reuses_unchanged_objects() -> None:
     endpoints = [ep(f"tcp://192.0.2.{i}:80") for i in range(1, 4)]
     model = ViewModel()
-    model.apply(snapshot(make_status(lb("a", *endpoints), lb("b", endpoints[0]))))
+    model.apply_event(snapshot(make_status(lb("a", *endpoints), lb("b", endpoints[0]))))
     unchanged_row, balancer = model.lbs["a"].rows[1], model.lbs["a"]
     endpoints[2] = ep("tcp://192.0.2.3:80", "down")
-    assert "names" not in model.apply(
+    assert "names" not in model.apply_event(
         snapshot(make_status(lb("a", *endpoints), lb("b", endpoints[0])))
     )
     assert model.lbs["a"] is balancer
     assert balancer.rows[1] is unchanged_row
     assert balancer.rows[2].state == "down"
     assert balancer.ordered_keys[0] == ("a", "tcp://192.0.2.3:80")
-    assert "names" in model.apply(snapshot(make_status(lb("a", *endpoints))))
+    assert "names" in model.apply_event(snapshot(make_status(lb("a", *endpoints))))
     assert [*model.lbs] == ["a"]

@@ -11,7 +11,7 @@ from dnslb.control.client_impact import flapping_message
 from dnslb.control.served_records import served_dns_message
 from dnslb.daemon.notify.delivery import build_payload
 from dnslb.daemon.notify.incidents import IncidentLog
-from dnslb.daemon.notify.problems import problems_in
+from dnslb.daemon.notify.problems import problems_by_key
 from dnslb.decide.events_and_actions import PublicationChecked, SettingsChanged
 from dnslb.decide.status.explanations import RCODE_KEY_REFUSED
 from dnslb.model.dns.records import Failure, ServerLag, VerificationReport
@@ -34,9 +34,9 @@ def impact(sim):
 
 def firing_incidents(sim):
     log = IncidentLog((), sim.now)
-    problems = problems_in(linked_status(sim))
+    problems = problems_by_key(linked_status(sim))
     for seconds in range(60):
-        log.update(problems, sim.now.later(seconds))
+        log.update(problems, sim.now.advanced_by(seconds))
     (message,) = log.due_messages(sim.now)
     return log, message
 
@@ -105,7 +105,7 @@ def test_incident_resolves_under_its_title_after_a_restart():
     assert title == f"outage ({WWW})"
     restarted_log = IncidentLog(log.incidents, sim.now)
     for seconds in (0, 500):
-        restarted_log.update({}, sim.now.later(seconds))
+        restarted_log.update({}, sim.now.advanced_by(seconds))
     resolved_payload = build_payload(next(restarted_log.due_messages(sim.now)), "two", 0.0)
     assert (resolved_payload["state"], resolved_payload["title"]) == ("resolved", title)
     assert title in resolved_payload["text"]

@@ -17,7 +17,7 @@ from dnslb.model.dns.records import RRsetKey
 from dnslb.model.election.cluster import ClusterView
 from dnslb.model.operator_commands import OperatorState, Pause
 from dnslb.model.views.status import MORE, NO_PROVIDER, Status, ZoneView
-from dnslbctl.pages.changes import changes_page, last_write, no_changes_in_period
+from dnslbctl.pages.changes import changes_page, describe_empty_period, last_write
 from dnslbctl.pages.endpoints import check_url, endpoints_page
 from dnslbctl.pages.events import event_line
 from dnslbctl.pages.headline import headline
@@ -275,7 +275,7 @@ def test_healthy_endpoint_outside_dns_shows_the_real_reason(
 ) -> None:
     primary_endpoint = ep("tcp://192.0.2.1:80", primary_state, published=True)
     rows = endpoints(make_status(lb("www.example.org", primary_endpoint, ep("tcp://192.0.2.2:80"))))
-    rows[1].update(priority=1, published=False)
+    rows[1].update(priority=1, published_addrs=False)
     if primary_state == "up":
         rows[1]["omission"] = "standby (priority 1)"
     terminal = Terminal(width=None, colour=False, unicode=True)
@@ -334,7 +334,7 @@ def test_service_check_is_shown_with_its_scheme_only_on_request() -> None:
     view = view._replace(endpoint=replace(view.endpoint, monitor=monitor))
     status = make_status(lb("db.example.org", view))
     without_service, with_service = (
-        json.loads(b"".join(endpoint_chunks(status, NOW, services=include_services)))[0]
+        json.loads(b"".join(endpoint_chunks(status, NOW, with_services=include_services)))[0]
         for include_services in (False, True)
     )
     assert with_service == {**without_service, "service": "mysql"}
@@ -378,7 +378,7 @@ def test_refused_change_is_listed_once_with_its_error_below() -> None:
 
 
 def test_empty_period_mentions_older_unfinished_changes() -> None:
-    assert "2 older changes are still pending or held" in no_changes_in_period(
+    assert "2 older changes are still pending or held" in describe_empty_period(
         status(TROUBLED_STATUS)
     )
 
@@ -386,7 +386,9 @@ def test_empty_period_mentions_older_unfinished_changes() -> None:
 def test_rejected_change_is_not_offered_for_rejection_again() -> None:
     held_change = serializers.change_message(replace(TROUBLED_STATUS.changes[0], state="held"))
     page = " ".join(
-        changes_page([held_change], to_time(NOW_WALL), WIDE_TERMINAL, rejected={held_change["id"]})
+        changes_page(
+            [held_change], to_time(NOW_WALL), WIDE_TERMINAL, rejections={held_change["id"]}
+        )
     )
     assert f"dnslbctl approve {held_change['id']}" in page
     assert "rejected" in page

@@ -27,7 +27,7 @@ def standby_texts(status: Status, *, is_old_daemon: bool = False) -> tuple[str, 
         for values in (event["row"], *event["lbs"][WWW]["rows"]):
             del values[column:]
     model = ViewModel()
-    model.apply(event)
+    model.apply_event(event)
     return (
         next(
             line

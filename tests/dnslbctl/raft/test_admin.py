@@ -16,7 +16,7 @@ from dnslb.cli.certificates.ca import CertificateRequest
 from dnslb.errors import CommandRefused, NoLeader
 from dnslb.model.election.cluster import ClusterReply
 from dnslb.net.tls import TlsFiles
-from dnslbctl.raft.admin import quote, to_snake
+from dnslbctl.raft.admin import canonical_command, quote
 from tests.dnslbctl.members import CliRunner, Member, Pki, options, running_members
 from tests.doubles.operations import FakeOperations, make_status
 from tests.patience import WAIT_TIMEOUT_S
@@ -164,7 +164,7 @@ def test_invalid_arguments_give_an_error_and_exit_code(
 
 def test_command_names_are_normalized_and_strings_quoted() -> None:
     for spelling in ("AddVoter", "add_voter", "add-voter", "addVoter", "add.voter"):
-        assert to_snake(spelling) == "add_voter"
+        assert canonical_command(spelling) == "add_voter"
     assert quote('a "b"\\\n\x01é') == '"a \\"b\\"\\\\\\n\\u0001é"'
 
 

@@ -108,7 +108,7 @@ def test_down_endpoints_still_in_dns_sort_first() -> None:
 
 def test_the_console_has_the_same_order() -> None:
     model = ViewModel()
-    model.apply(snapshot(sample_status()))
+    model.apply_event(snapshot(sample_status()))
     for name, balancer in model.lbs.items():
         lb_endpoints = [endpoint for endpoint in endpoints() if endpoint["lb"] == name]
         sorted_urls = [endpoint["endpoint"] for endpoint in sort_endpoints(lb_endpoints, ["state"])]

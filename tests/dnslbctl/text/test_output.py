@@ -10,7 +10,8 @@ from hypothesis import given, strategies as st
 from dnslb.api.text import without_joiners
 from dnslbctl.text.output import (
     Terminal,
-    addresses,
+    address_list,
+    age_of,
     clock,
     count,
     display_width,
@@ -19,7 +20,6 @@ from dnslbctl.text.output import (
     format_ms,
     paragraph,
     sanitize,
-    since,
     table,
     wrap,
 )
@@ -79,8 +79,8 @@ def test_latency_is_formatted_in_milliseconds(seconds: float | None, text: str) 
 
 
 def test_ages_expiry_and_clock_times_are_formatted() -> None:
-    assert since("2025-12-31T23:56:00Z", TIMESTAMP) == "4m00s"
-    assert since(None, TIMESTAMP) == "-"
+    assert age_of("2025-12-31T23:56:00Z", TIMESTAMP) == "4m00s"
+    assert age_of(None, TIMESTAMP) == "-"
     assert format_expiry("2026-01-01T01:20:00Z", TIMESTAMP) == "expires in 1h20m"
     assert format_expiry(None, TIMESTAMP) == "no expiry"
     assert format_expiry("2025-12-31T00:00:00Z", TIMESTAMP) == "expired, not yet lifted"
@@ -91,9 +91,9 @@ def test_ages_expiry_and_clock_times_are_formatted() -> None:
 def test_counts_and_address_lists_are_formatted() -> None:
     assert count(1, "endpoint") == "1 endpoint"
     assert count(12_345, "address", "addresses") == "12,345 addresses"
-    assert addresses(None) == "unknown"
-    assert addresses([]) == "none"
-    assert addresses(["192.0.2.1", "192.0.2.2"]) == "192.0.2.1, 192.0.2.2"
+    assert address_list(None) == "unknown"
+    assert address_list([]) == "none"
+    assert address_list(["192.0.2.1", "192.0.2.2"]) == "192.0.2.1, 192.0.2.2"
 
 
 @given(st.text(st.characters(exclude_categories=("Cc", "Cs", "Cf"))), st.integers(1, 50))
@@ -153,9 +153,9 @@ def test_colour_is_disabled_by_no_color_dumb_terminal_or_pipe() -> None:
     assert terminal().paint("x", "bad") == "x"
     assert table(("A",), [(("x", "bad"),)], terminal()) == ["A", "x"]
     for environ in ({"NO_COLOR": "1"}, {"TERM": "dumb"}):
-        assert not Terminal.detect(environ, columns=80, encoding="utf-8").colour
-    assert Terminal.detect({"TERM": "xterm"}, columns=80, encoding="utf-8").colour
-    assert not Terminal.detect({"TERM": "xterm"}, columns=None, encoding="utf-8").colour
+        assert not Terminal.detect(environ, columns=80, encoding="utf-8").has_colour
+    assert Terminal.detect({"TERM": "xterm"}, columns=80, encoding="utf-8").has_colour
+    assert not Terminal.detect({"TERM": "xterm"}, columns=None, encoding="utf-8").has_colour
 
 
 def test_colour_changes_no_widths() -> None:
@@ -175,7 +175,8 @@ def test_status_marks_fall_back_to_ascii() -> None:
     ):
         detected_terminal = Terminal.detect(environ, columns=80, encoding=encoding)
         assert all(
-            detected_terminal.mark(name).isascii() for name in ("good", "bad", "warn", "to", "dot")
+            detected_terminal.symbol(name).isascii()
+            for name in ("good", "bad", "warn", "to", "dot")
         )
     for environ in ({}, {"LANG": "C", "LC_ALL": "C.UTF-8"}):
-        assert Terminal.detect(environ, columns=80, encoding="UTF-8").mark("good") == "✓"
+        assert Terminal.detect(environ, columns=80, encoding="UTF-8").symbol("good") == "✓"

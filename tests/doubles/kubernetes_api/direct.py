@@ -15,9 +15,9 @@ import trio
 
 from dnslb.election.kubernetes.api_codec import (
     ApiRequest,
-    Changes,
     KubernetesObject,
     ObjectKind,
+    ObjectVersions,
     Payload,
     Verb,
     decode_response,
@@ -105,7 +105,7 @@ class DirectObjects:
         return updated_object
 
     @asynccontextmanager
-    async def watch(self, kind: ObjectKind, name: str) -> AsyncIterator[Changes]:
+    async def watch(self, kind: ObjectKind, name: str) -> AsyncIterator[ObjectVersions]:
         async with aclosing(self._changes(kind, name)) as changes:
             yield changes
 

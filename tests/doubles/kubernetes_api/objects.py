@@ -1,8 +1,8 @@
 """Stores Leases and ConfigMaps as an API server does, with its validation and resource versions.
 
 Written from the server's own rules (registry `store.go`, the strategies and validations of both
-kinds, `micro_time.go`), for tests in simulated time and with injected faults. It does no I/O, and
-the caller passes the time.
+kinds, `format_micro_time.go`), for tests in simulated time and with injected faults. It does no
+I/O, and the caller passes the time.
 """
 
 from __future__ import annotations

@@ -39,7 +39,7 @@ class ApiServerHarness:
 async def wait_until_idle(client: KubernetesClient) -> None:
     """Wait until none of its threads is busy."""
     for _ in range(1000):
-        if not client.threads_busy:
+        if not client.busy_thread_count:
             return
         await trio.sleep(0.01)
     pytest.fail("a thread goes on for nobody")

@@ -76,7 +76,7 @@ class HoldsLeaseOnCreation(LeaseElection):
 
     def on_write_succeeded(self, answer: KubernetesObject, now: Now) -> None:
         assert self._sent_write is not None
-        was_created = self._sent_write.write.step == "create"
+        was_created = self._sent_write.write.op == "create"
         super().on_write_succeeded(answer, now)
         if was_created:
             self._acquirable_at = now.boot
@@ -85,7 +85,7 @@ class HoldsLeaseOnCreation(LeaseElection):
 class KnowsItselfByName(LeaseElection):
     """Removes the rule that an earlier process of this instance counts as another holder."""
 
-    def _is_ours(self, found: KubernetesObject | None, record: LeaseRecord | None) -> bool:
+    def _is_own_write(self, found: KubernetesObject | None, record: LeaseRecord | None) -> bool:
         if record is None:
             return False
         return record.holder.rpartition("_")[0] == self.identity.rpartition("_")[0]
@@ -94,7 +94,7 @@ class KnowsItselfByName(LeaseElection):
 class KnowsItselfByIdentity(LeaseElection):
     """Removes the rule that our identity in the Lease counts only if we wrote it."""
 
-    def _is_ours(self, found: KubernetesObject | None, record: LeaseRecord | None) -> bool:
+    def _is_own_write(self, found: KubernetesObject | None, record: LeaseRecord | None) -> bool:
         return record is not None and record.holder == self.identity
 
 
@@ -105,7 +105,7 @@ class RenewsAfterGivingUp(LeaseElection):
         sent_write = self._sent_write
         assert sent_write is not None
         super().on_write_succeeded(answer, now)
-        if sent_write.write.step == "renew":
+        if sent_write.write.op == "renew":
             good_until = sent_write.sent_boot + self.timing.deadline_s
             self._tenure = LeaseTenure(answer.uid, sent_write.write.record.transitions, good_until)
 
@@ -115,7 +115,7 @@ class KeepsTenureAfterRelease(LeaseElection):
 
     def on_write_sent(self, write: WriteLease, now: Now) -> None:
         super().on_write_sent(write, now)
-        if write.step == "release":
+        if write.op == "release":
             self._tenure = LeaseTenure("", write.record.transitions, now.boot + 5)
 
 

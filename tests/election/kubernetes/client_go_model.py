@@ -12,7 +12,12 @@ import math
 from collections.abc import Callable
 
 from dnslb.election.kubernetes.api_codec import KubernetesObject
-from dnslb.election.kubernetes.lease import LeaseRecord, from_spec, micro_time, to_spec
+from dnslb.election.kubernetes.lease import (
+    LeaseRecord,
+    format_micro_time,
+    parse_lease_spec,
+    to_spec,
+)
 from tests.election.kubernetes.simulation import ConflictError, Machine
 
 
@@ -41,7 +46,7 @@ class ClientGoMachine(Machine):
             return
         self.sim.add_trace(f"{self.identity} resigns")
         self._leads_until = -math.inf
-        timestamp = micro_time(self.now().wall)
+        timestamp = format_micro_time(self.now().wall)
         self._put(
             LeaseRecord("", 1, timestamp, timestamp, self._record.transitions), lambda stored: None
         )
@@ -86,14 +91,14 @@ class ClientGoMachine(Machine):
             self.call_later(sum(latencies), lambda: self._on_read(lease_object))
 
     def _on_read(self, lease_object: KubernetesObject | None) -> None:
-        timestamp, duration_s = micro_time(self.now().wall), self.sim.plan.timing.duration_s
+        timestamp, duration_s = format_micro_time(self.now().wall), self.sim.plan.timing.duration_s
         own_record = LeaseRecord(self.identity, duration_s, timestamp, timestamp, 0)
         if lease_object is None:
             self._observed_lease = None
             self._put(own_record, self._on_write_succeeded)
             return
-        record = from_spec(lease_object.payload)
-        assert record.acquired, "client-go before 0.17 ends with a panic"
+        record = parse_lease_spec(lease_object.payload)
+        assert record.acquire_time, "client-go before 0.17 ends with a panic"
         assert record.renew_time, "client-go before 0.17 ends with a panic"
         if record != self._record:
             self._record, self._observed_at = record, self._boot_time()
@@ -102,7 +107,7 @@ class ClientGoMachine(Machine):
             return
         if self._is_holder():
             own_record = LeaseRecord(
-                self.identity, duration_s, record.acquired, timestamp, record.transitions
+                self.identity, duration_s, record.acquire_time, timestamp, record.transitions
             )
         else:
             own_record = LeaseRecord(
@@ -112,10 +117,10 @@ class ClientGoMachine(Machine):
 
     def _renew(self, turn: int) -> None:
         record = self._record
-        timestamp = micro_time(self.now().wall)
+        timestamp = format_micro_time(self.now().wall)
         duration_s = self.sim.plan.timing.duration_s
         own_record = LeaseRecord(
-            self.identity, duration_s, record.acquired, timestamp, record.transitions
+            self.identity, duration_s, record.acquire_time, timestamp, record.transitions
         )
         self._schedule_retry(turn)
         self._put(own_record, self._on_write_succeeded, on_failure=lambda: self._read_lease(0))
@@ -147,7 +152,7 @@ class ClientGoMachine(Machine):
         timing = self.sim.plan.timing
         self._observed_lease, self._record, self._observed_at = (
             stored_lease,
-            from_spec(stored_lease.payload),
+            parse_lease_spec(stored_lease.payload),
             self._boot_time(),
         )
         if self._record.holder == self.identity:

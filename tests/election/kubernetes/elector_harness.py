@@ -95,7 +95,7 @@ class Member:
         self.published_leases: list[Lease | None] = []
         self.place = LeaseIdentity("dns", "dnslb", name, "example", f"n{seed}")
         rng = random.Random(f"{name} {seed}")
-        self.election = LeaseElection(self.place.identity, timing, rng.random)
+        self.election = LeaseElection(self.place.holder, timing, rng.random)
         self.use_objects(self.api_client)
         self.cancel_scope = trio.CancelScope()
 

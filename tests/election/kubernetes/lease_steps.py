@@ -3,7 +3,13 @@
 from __future__ import annotations
 
 from dnslb.election.kubernetes.api_codec import JsonValue, KubernetesObject, ObjectKind
-from dnslb.election.kubernetes.lease import LeaseElection, LeaseTiming, Wait, WriteLease, micro_time
+from dnslb.election.kubernetes.lease import (
+    LeaseElection,
+    LeaseTiming,
+    Wait,
+    WriteLease,
+    format_micro_time,
+)
 from dnslb.model.current_time import Now
 
 TIMING = LeaseTiming(15, 10.0, 2.0)
@@ -18,8 +24,8 @@ def foreign_lease(version: int = 1, **fields: JsonValue) -> KubernetesObject:
     spec: dict[str, JsonValue] = {
         "holderIdentity": "b_2",
         "leaseDurationSeconds": 15,
-        "acquireTime": micro_time(START_WALL),
-        "renewTime": micro_time(START_WALL + version),
+        "acquireTime": format_micro_time(START_WALL),
+        "renewTime": format_micro_time(START_WALL + version),
         "leaseTransitions": 6,
         "strategy": "OldestEmulationVersion",
     }
@@ -32,14 +38,14 @@ def election(jitter: float = 0.0) -> LeaseElection:
 
 
 def write_response(candidate: LeaseElection, write: WriteLease, version: int) -> KubernetesObject:
-    uid = "u1" if write.existing is None else write.existing.uid
+    uid = "u1" if write.base_lease is None else write.base_lease.uid
     return KubernetesObject(ObjectKind.LEASE, "dnslb", uid, str(version), write.payload)
 
 
 def write(candidate: LeaseElection, seconds: float, step: str) -> WriteLease:
     next_call = candidate.next_call(now_at(seconds))
     assert isinstance(next_call, WriteLease), next_call
-    assert next_call.step == step
+    assert next_call.op == step
     return next_call
 
 

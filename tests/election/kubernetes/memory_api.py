@@ -12,10 +12,10 @@ from typing import Literal
 import trio
 
 from dnslb.election.kubernetes.api_codec import (
-    Changes,
     JsonValue,
     KubernetesObject,
     ObjectKind,
+    ObjectVersions,
     Payload,
 )
 from dnslb.errors import KubernetesConflict, KubernetesOutcomeUnknown, KubernetesTemporary
@@ -99,7 +99,7 @@ class MemoryClient:
             await trio.sleep_forever()
 
     @asynccontextmanager
-    async def watch(self, kind: ObjectKind, name: str) -> AsyncIterator[Changes]:
+    async def watch(self, kind: ObjectKind, name: str) -> AsyncIterator[ObjectVersions]:
         yield self._changes(kind, name)
 
     async def _changes(self, kind: ObjectKind, name: str) -> AsyncIterator[KubernetesObject | None]:

@@ -324,11 +324,11 @@ class Call:
             self._respond(response_delay_s, is_lost, lambda: self.on_read(lease_object))
             return
         try:
-            stored_lease = server.apply_write(self.next_call.existing, self.next_call.payload)
+            stored_lease = server.apply_write(self.next_call.base_lease, self.next_call.payload)
         except ConflictError:
             self._respond(response_delay_s, is_lost, self.on_conflict)
             return
-        self.sim.add_trace(f"{self.machine.identity} did {self.next_call.step}")
+        self.sim.add_trace(f"{self.machine.identity} did {self.next_call.op}")
         self.sim.notify_watchers()
         self._respond(response_delay_s, is_lost, lambda: self.on_written(stored_lease))
 

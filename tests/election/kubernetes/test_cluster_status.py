@@ -83,7 +83,7 @@ async def test_lease_holder_is_shown_as_candidate_until_it_claims_the_state(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(a.run)
         await trio.sleep(17)
-        assert a.election.is_ours
+        assert a.election.is_own_write
         assert (cluster_of(a).view().role, cluster_of(a).view().leader) == ("candidate", None)
         nursery.cancel_scope.cancel()
 

@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from dnslb.election.kubernetes.lease import LeaseElection, Wait, micro_time
+from dnslb.election.kubernetes.lease import LeaseElection, Wait, format_micro_time
 from dnslb.errors import CommandRefused
 from tests.election.kubernetes.elector_harness import running_holder, wait_holder
 from tests.election.kubernetes.lease_steps import (
@@ -44,9 +44,15 @@ def test_only_the_successor_takes_a_lease_that_was_handed_over():
     "spec",
     [
         pytest.param({}, id="edited"),
-        pytest.param({"renewTime": micro_time(START_WALL)}, id="edited right after acquiring"),
         pytest.param(
-            {"acquireTime": micro_time(5), "renewTime": micro_time(5), "leaseTransitions": 4},
+            {"renewTime": format_micro_time(START_WALL)}, id="edited right after acquiring"
+        ),
+        pytest.param(
+            {
+                "acquireTime": format_micro_time(5),
+                "renewTime": format_micro_time(5),
+                "leaseTransitions": 4,
+            },
             id="restored from a backup",
         ),
     ],

@@ -7,7 +7,7 @@ import math
 import pytest
 
 from dnslb.election.kubernetes.api_codec import JsonValue, KubernetesObject, ObjectKind
-from dnslb.election.kubernetes.lease import ReadLease, Wait, micro_time
+from dnslb.election.kubernetes.lease import ReadLease, Wait, format_micro_time
 from dnslb.errors import InvalidValue
 from tests.election.kubernetes.lease_steps import (
     START_WALL,
@@ -31,12 +31,12 @@ class TestStanding:
         candidate = election()
         candidate.on_read(None, now_at(0))
         creation = write(candidate, 0, "create")
-        assert creation.existing is None
+        assert creation.base_lease is None
         assert creation.payload == {
             "holderIdentity": "",
             "leaseDurationSeconds": 15,
             "acquireTime": "1970-01-01T00:00:00.000000Z",
-            "renewTime": micro_time(now_at(0).wall),
+            "renewTime": format_micro_time(now_at(0).wall),
             "leaseTransitions": 0,
         }
         candidate.on_write_sent(creation, now_at(0))
@@ -54,12 +54,12 @@ class TestStanding:
         candidate.on_watch_event(foreign_lease(2), now_at(10))
         assert candidate.next_call(now_at(20)) == Wait(1025.0)
         acquisition = write(candidate, 25, "acquire")
-        assert acquisition.existing == foreign_lease(2)
+        assert acquisition.base_lease == foreign_lease(2)
         assert acquisition.payload == {
             "holderIdentity": "a_1",
             "leaseDurationSeconds": 15,
-            "acquireTime": micro_time(START_WALL + 25),
-            "renewTime": micro_time(START_WALL + 25 + 2e-6),
+            "acquireTime": format_micro_time(START_WALL + 25),
+            "renewTime": format_micro_time(START_WALL + 25 + 2e-6),
             "leaseTransitions": 7,
             "strategy": "OldestEmulationVersion",
         }
@@ -86,7 +86,7 @@ class TestStanding:
     def test_released_lease_is_acquired_immediately(self) -> None:
         candidate = election()
         candidate.on_read(foreign_lease(), now_at(0))
-        timestamp = micro_time(START_WALL + 1)
+        timestamp = format_micro_time(START_WALL + 1)
         release_fields: dict[str, JsonValue] = {"holderIdentity": "", "leaseDurationSeconds": 1}
         candidate.on_watch_event(
             foreign_lease(2, acquireTime=timestamp, renewTime=timestamp, **release_fields),
@@ -142,13 +142,13 @@ class TestHolding:
         candidate = holding_election()
         assert candidate.next_call(now_at(0)) == Wait(1002.0)
         next_call = write(candidate, 2, "renew")
-        assert next_call.existing is not None
-        assert next_call.existing.resource_version == "2"
+        assert next_call.base_lease is not None
+        assert next_call.base_lease.resource_version == "2"
         assert next_call.payload == {
             **foreign_lease().payload,
             "holderIdentity": "a_1",
-            "acquireTime": micro_time(START_WALL),
-            "renewTime": micro_time(START_WALL + 2),
+            "acquireTime": format_micro_time(START_WALL),
+            "renewTime": format_micro_time(START_WALL + 2),
             "leaseTransitions": 7,
         }
         candidate.on_write_sent(next_call, now_at(2))
@@ -168,7 +168,7 @@ class TestHolding:
         assert candidate.next_call(now_at(6)) == Wait(1007.0)
         assert isinstance(candidate.next_call(now_at(7)), ReadLease)
         candidate.on_read(write_response(candidate, next_call, 3), now_at(7))
-        assert write(candidate, 7, "renew").existing == write_response(candidate, next_call, 3)
+        assert write(candidate, 7, "renew").base_lease == write_response(candidate, next_call, 3)
         assert has_tenure(candidate, 9.9)
         assert not has_tenure(candidate, 10.0)
 
@@ -201,7 +201,7 @@ class TestHolding:
         annotated_lease = write_response(candidate, write_of(candidate), 9)
         candidate.on_read(annotated_lease, now_at(2))
         assert has_tenure(candidate, 2)
-        assert write(candidate, 2, "renew").existing == annotated_lease
+        assert write(candidate, 2, "renew").base_lease == annotated_lease
 
     def test_repeated_conflicts_back_off(self) -> None:
         candidate = holding_election()
@@ -218,7 +218,7 @@ class TestHolding:
             {"holderIdentity": "b_9"},
             {"holderIdentity": ""},
             {"leaseTransitions": 3},
-            {"acquireTime": micro_time(START_WALL - 5)},
+            {"acquireTime": format_micro_time(START_WALL - 5)},
         ],
     )
     def test_manual_spec_edit_ends_the_lease_once_a_read_confirms_it(
@@ -279,7 +279,7 @@ class TestHolding:
             ObjectKind.LEASE, "dnslb", "u1", "21", saved_write.payload
         )
         candidate.on_read(restored_lease, now_at(21))
-        assert not candidate.is_ours
+        assert not candidate.is_own_write
         assert candidate.next_call(now_at(25)) == Wait(1036.0)
 
     def test_expired_unclaimed_lease_is_renewed_in_the_same_term(self) -> None:

@@ -5,7 +5,12 @@ from __future__ import annotations
 import pytest
 
 from dnslb.election.kubernetes.api_codec import JsonValue
-from dnslb.election.kubernetes.lease import LeaseRecord, from_spec, micro_time, to_spec
+from dnslb.election.kubernetes.lease import (
+    LeaseRecord,
+    format_micro_time,
+    parse_lease_spec,
+    to_spec,
+)
 from dnslb.errors import InvalidValue
 
 # As client-go's LeaseLock writes them: held, and after its release.
@@ -27,24 +32,24 @@ GO_RELEASED_SPEC: dict[str, JsonValue] = {
 
 def test_client_go_lease_specs_round_trip_unchanged() -> None:
     for spec in (GO_HELD_SPEC, GO_RELEASED_SPEC):
-        assert to_spec(from_spec(spec), spec) == spec
-    assert not from_spec(GO_HELD_SPEC).is_released
-    assert from_spec(GO_RELEASED_SPEC).is_released
+        assert to_spec(parse_lease_spec(spec), spec) == spec
+    assert not parse_lease_spec(GO_HELD_SPEC).is_released
+    assert parse_lease_spec(GO_RELEASED_SPEC).is_released
 
 
 @pytest.mark.parametrize("key", ["holderIdentity", "leaseDurationSeconds", "renewTime"])
 def test_lease_is_released_only_if_every_release_field_matches(key: str) -> None:
-    assert not from_spec({**GO_RELEASED_SPEC, key: GO_HELD_SPEC[key]}).is_released
+    assert not parse_lease_spec({**GO_RELEASED_SPEC, key: GO_HELD_SPEC[key]}).is_released
 
 
 @pytest.mark.parametrize("key", [None, *GO_HELD_SPEC])
 def test_null_field_is_treated_as_absent(key: str | None) -> None:
     spec = {} if key is None else {**GO_HELD_SPEC, key: None}
-    assert from_spec(spec) == from_spec({k: v for k, v in spec.items() if k != key})
+    assert parse_lease_spec(spec) == parse_lease_spec({k: v for k, v in spec.items() if k != key})
 
 
 def test_an_empty_spec_is_an_empty_record() -> None:
-    assert from_spec({}) == LeaseRecord()
+    assert parse_lease_spec({}) == LeaseRecord()
 
 
 @pytest.mark.parametrize(
@@ -61,7 +66,7 @@ def test_an_empty_spec_is_an_empty_record() -> None:
 )
 def test_invalid_lease_field_is_rejected(key: str, value: JsonValue) -> None:
     with pytest.raises(InvalidValue, match=r"of the Lease|out-of-range"):
-        from_spec({**GO_HELD_SPEC, key: value})
+        parse_lease_spec({**GO_HELD_SPEC, key: value})
 
 
 def test_unknown_spec_fields_are_preserved() -> None:
@@ -81,4 +86,4 @@ def test_unknown_spec_fields_are_preserved() -> None:
     ],
 )
 def test_timestamps_have_microsecond_precision(wall_time: float, text: str) -> None:
-    assert micro_time(wall_time) == text
+    assert format_micro_time(wall_time) == text

@@ -7,7 +7,7 @@ import trio
 
 from dnslb.election.kubernetes.api_codec import ObjectKind
 from dnslb.election.kubernetes.client import KubernetesClient
-from dnslb.election.kubernetes.lease import LeaseTiming, from_spec
+from dnslb.election.kubernetes.lease import LeaseTiming, parse_lease_spec
 from dnslb.election.kubernetes.state_store import KubernetesStateStore
 from dnslb.errors import KubernetesConflict, KubernetesRefusal
 from dnslb.net.clock import Clock
@@ -91,8 +91,8 @@ async def test_two_electors_hand_over_a_lease_with_correct_spec_fields(kube: Nam
             (successor,) = (member for member in members if member is not leader)
             lease = await clients[0].read(ObjectKind.LEASE, NAME)
             assert lease is not None
-            record = from_spec(lease.payload)
-            assert (record.holder, record.duration_s) == (leader.place.identity, 2)
+            record = parse_lease_spec(lease.payload)
+            assert (record.holder, record.duration_s) == (leader.place.holder, 2)
             assert record.transitions == 1
             await leader.elector.leave()
             assert await wait_holder(*members, within_s=10) is successor

@@ -11,7 +11,7 @@ import trio
 
 from dnslb.election.kubernetes.api_codec import ObjectKind
 from dnslb.election.kubernetes.client import KubernetesClient
-from dnslb.election.kubernetes.configmap_codec import STATE
+from dnslb.election.kubernetes.configmap_codec import JSON_KEY
 from dnslb.election.kubernetes.error_advice import next_step
 from dnslb.election.kubernetes.state_store import STATE_ALERT, KubernetesStateStore
 from dnslb.errors import KubernetesRefusal, StoreError
@@ -124,8 +124,8 @@ async def test_idle_holder_rewrites_a_lost_configmap(kube: Namespace, loss: str)
         await holder.store.propose((DRAIN,))
         intact_data = configmap(kube)["data"]
         copies["emptied"] = {}
-        copies["damaged"] = intact_data | {STATE: intact_data[STATE][:-10]}
-        copies["newer format"] = intact_data | {STATE: '{"format": 99}'}
+        copies["damaged"] = intact_data | {JSON_KEY: intact_data[JSON_KEY][:-10]}
+        copies["newer format"] = intact_data | {JSON_KEY: '{"format": 99}'}
         if loss == "deleted":
             kube.delete("ConfigMap", NAME)
         else:

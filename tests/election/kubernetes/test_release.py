@@ -5,7 +5,12 @@ from __future__ import annotations
 import pytest
 
 from dnslb.election.kubernetes.api_codec import JsonValue, KubernetesObject
-from dnslb.election.kubernetes.lease import LeaseElection, from_spec, micro_time, to_spec
+from dnslb.election.kubernetes.lease import (
+    LeaseElection,
+    format_micro_time,
+    parse_lease_spec,
+    to_spec,
+)
 from dnslb.errors import FenceLost
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.bind.provider import Rfc2136Provider
@@ -30,7 +35,7 @@ RELEASE_FIELDS: dict[str, JsonValue] = {"holderIdentity": "", "leaseDurationSeco
 
 
 def released_lease(version: int, seconds: float, term: int) -> KubernetesObject:
-    timestamp = micro_time(START_WALL + seconds)
+    timestamp = format_micro_time(START_WALL + seconds)
     return foreign_lease(
         version, acquireTime=timestamp, renewTime=timestamp, leaseTransitions=term, **RELEASE_FIELDS
     )
@@ -39,12 +44,12 @@ def released_lease(version: int, seconds: float, term: int) -> KubernetesObject:
 def test_edits_of_a_lease_that_we_just_acquired_do_not_resemble_a_release() -> None:
     record = holding_election().record
     assert record is not None
-    assert not from_spec(to_spec(record, {}) | RELEASE_FIELDS).is_released
+    assert not parse_lease_spec(to_spec(record, {}) | RELEASE_FIELDS).is_released
 
 
 def test_edits_of_a_lease_that_client_go_just_acquired_are_not_a_release() -> None:
     candidate = election()
-    candidate.on_read(foreign_lease(1, renewTime=micro_time(START_WALL)), now_at(0))
+    candidate.on_read(foreign_lease(1, renewTime=format_micro_time(START_WALL)), now_at(0))
     for version in (2, 3):  # The second edit changes only the metadata.
         candidate.on_watch_event(released_lease(version, 0, term=6), now_at(1))
         assert wait_deadline(candidate, 1) == 1016

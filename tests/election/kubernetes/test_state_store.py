@@ -13,7 +13,7 @@ from dnslb.election.kubernetes.api_codec import KubernetesObject, ObjectKind
 from dnslb.election.kubernetes.configmap_codec import (
     ADDITIONS_KEY,
     CLAIM_KEY,
-    STATE,
+    JSON_KEY,
     STATE_BYTES_MAX,
     XZ_KEY,
     ClaimedState,
@@ -388,9 +388,9 @@ async def test_a_deleted_config_map_is_written_again_with_all_that_is_known(
 
 
 CORRUPTIONS: dict[str, dict[str, str]] = {
-    "a digit": {STATE: "edited"},
-    "empty": {STATE: ""},
-    "json of something else": {STATE: "{}"},
+    "a digit": {JSON_KEY: "edited"},
+    "empty": {JSON_KEY: ""},
+    "json of something else": {JSON_KEY: "{}"},
     "claim": {CLAIM_KEY: "uid-1 x"},
     "claim without a term": {CLAIM_KEY: "uid-1  a"},
 }
@@ -406,7 +406,7 @@ async def test_corrupt_configmap_error_names_recovery_step(
         await published_states.wait_state(await holder.store.propose((DRAIN, DECISIONS)))
         holder.lose_lease()
         intact_data = stored_configmap(storage)["data"]
-        edited_data = {STATE: intact_data[STATE].replace("192.0.2.1", "192.0.2.9")}
+        edited_data = {JSON_KEY: intact_data[JSON_KEY].replace("192.0.2.1", "192.0.2.9")}
         edit_configmap(
             storage,
             **(edited_data if corruption[next(iter(corruption))] == "edited" else corruption),
@@ -487,7 +487,7 @@ async def test_large_state_is_stored_packed_and_as_plain_json_again_once_small(
         assert await holder.store.propose((shrink_command,)) == state_after(
             DRAIN, record, shrink_command
         )
-        assert stored_configmap(storage)["data"].keys() == {STATE, CLAIM_KEY, ADDITIONS_KEY}
+        assert stored_configmap(storage)["data"].keys() == {JSON_KEY, CLAIM_KEY, ADDITIONS_KEY}
 
 
 async def test_a_state_that_is_too_large_is_refused(storage: ConfigMapStoreHarness) -> None:

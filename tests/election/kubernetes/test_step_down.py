@@ -6,7 +6,7 @@ import math
 
 import pytest
 
-from dnslb.election.kubernetes.lease import ReadLease, Wait, from_spec, micro_time
+from dnslb.election.kubernetes.lease import ReadLease, Wait, format_micro_time, parse_lease_spec
 from tests.election.kubernetes.lease_steps import (
     START_WALL,
     election,
@@ -46,11 +46,11 @@ class TestGivingUp:
             **foreign_lease().payload,
             "holderIdentity": "",
             "leaseDurationSeconds": 1,
-            "acquireTime": micro_time(START_WALL + 1),
-            "renewTime": micro_time(START_WALL + 1),
+            "acquireTime": format_micro_time(START_WALL + 1),
+            "renewTime": format_micro_time(START_WALL + 1),
             "leaseTransitions": 7,
         }
-        assert from_spec(next_call.payload).is_released
+        assert parse_lease_spec(next_call.payload).is_released
         candidate.on_write_sent(next_call, now_at(1))
         had_left = candidate.has_left
         candidate.on_write_succeeded(write_response(candidate, next_call, 3), now_at(1))
@@ -67,7 +67,7 @@ class TestGivingUp:
         assert isinstance(candidate.next_call(now_at(1)), ReadLease)
         newer_lease = write_response(candidate, write_of(candidate), 9)
         candidate.on_read(newer_lease, now_at(1))
-        assert write(candidate, 1, "release").existing == newer_lease
+        assert write(candidate, 1, "release").base_lease == newer_lease
 
     def test_lease_held_by_another_instance_is_not_released(self) -> None:
         candidate = holding_election()
@@ -86,7 +86,7 @@ class TestGivingUp:
         candidate.on_write_succeeded(write_response(candidate, next_call, 3), now_at(3))
         assert not has_tenure(candidate, 3)
         candidate.allow_release()
-        assert write(candidate, 3, "release").existing == write_response(candidate, next_call, 3)
+        assert write(candidate, 3, "release").base_lease == write_response(candidate, next_call, 3)
 
     def test_instance_competes_for_a_new_term_after_the_resignation_back_off(self) -> None:
         """Even if the Lease could not be released, the term that was given up is over."""

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from dnslb.election.kubernetes.api_codec import Changes, KubernetesObject, ObjectKind
+from dnslb.election.kubernetes.api_codec import KubernetesObject, ObjectKind, ObjectVersions
 from dnslb.errors import KubernetesInvalidResponse, KubernetesTemporary
 from dnslb.net.kubernetes.session import WATCHES_MAX
 from tests.doubles.kubernetes_api.calls_and_faults import Fault
@@ -35,7 +35,7 @@ def put_object(kube_api: ApiServerHarness, resource: Resource, **fields: object)
     objects.replace(resource, NAMESPACE, NAME, document, 0)
 
 
-async def wait_for_transitions(changes: Changes, count: int) -> None:
+async def wait_for_transitions(changes: ObjectVersions, count: int) -> None:
     async for lease in changes:
         if lease is not None and lease.payload.get("leaseTransitions") == count:
             return
@@ -171,7 +171,7 @@ async def test_watch_fails_when_the_server_is_gone(tmp_path: Path) -> None:
         await watch_during_outage(kube_api, changes)
 
 
-async def watch_during_outage(kube_api: ApiServerHarness, changes: Changes) -> None:
+async def watch_during_outage(kube_api: ApiServerHarness, changes: ObjectVersions) -> None:
     async def take_api_offline() -> None:
         await kube_api.api.wait_watched()
         kube_api.api.go_offline()
@@ -213,10 +213,10 @@ async def test_watches_that_are_given_up_leave_no_thread_behind(tmp_path: Path) 
                 with trio.move_on_after(0.05):
                     await anext(changes)
         for _ in range(500):
-            if not client.threads_busy:
+            if not client.busy_thread_count:
                 break
             await trio.sleep(0.01)
-        assert client.threads_busy == 0
+        assert client.busy_thread_count == 0
         assert request_verbs(kube_api).count("list") == rounds
 
 

@@ -233,7 +233,7 @@ class RaftCluster:
                             member.store.run, lambda state, age: daemon.states.append((state, age))
                         )
                         nursery.start_soon(member.guarded_elector.run, daemon.leases.append)
-                    nursery.start_soon(member.source.run, daemon.deliver, daemon.monitors)
+                    nursery.start_soon(member.report_relay.run, daemon.deliver, daemon.monitors)
                     task_status.started()
         finally:
             daemon.member_ = None

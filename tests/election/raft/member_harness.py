@@ -138,7 +138,7 @@ class MemberHarness:
 
     def connect(self, *peers: str) -> None:
         for peer in peers:
-            self.record_effects(self.member.connected(peer, self.now))
+            self.record_effects(self.member.on_connected(peer, self.now))
 
     def become_leader(self, *voters: str) -> int:
         """Elect the member with the votes of ``voters``, and return the term."""

@@ -20,7 +20,7 @@ from dnslb.election.raft.network.handshake import (
     Hello,
     LocalIdentity,
     RunIdMessage,
-    greeting_frame,
+    encode_greeting_frame,
 )
 from dnslb.election.raft.network.transport import Transport
 from tests.election.raft.member_harness import configuration
@@ -121,7 +121,7 @@ async def open_raw_stream(
     local_end, remote_end = trio.testing.memory_stream_pair()
     nursery.start_soon(acceptor.accept, remote_end)
     hello = Hello(member_id, recipient, "c1", incarnation, 1)
-    await local_end.send_all(MAGIC + greeting_frame(hello))
+    await local_end.send_all(MAGIC + encode_greeting_frame(hello))
     return local_end
 
 

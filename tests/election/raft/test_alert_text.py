@@ -94,7 +94,7 @@ def test_advice_starts_with_the_problem_detected_at_the_peer_address() -> None:
     """A proxy whose member is down ends connections just as a member without TLS does."""
     tls_step = alert_text.enable_peer_tls_step("b", "b:1")
     alert = alert_text.unreachable_member_alert(
-        "b", "b:1", "x", "a", reachable_from=(), is_clone_running=False, known_step=tls_step
+        "b", "b:1", "x", "a", reachable_from=(), is_clone_running=False, specific_advice=tls_step
     )
     assert alert.step.startswith(f"{tls_step}; otherwise start b, or fix")
 

@@ -9,7 +9,7 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.election.raft.consensus.lease import LAN_TIMINGS, promise_s
+from dnslb.election.raft.consensus.lease import LAN_TIMINGS, promise_duration_s
 from dnslb.election.raft.storage.state_machine import RecordMarkers
 from dnslb.election.resignation_backoff import PAUSE_S_MIN
 from dnslb.errors import CommandRefused, StoreError, StoreUncertain
@@ -78,7 +78,7 @@ async def test_restarted_bootstrap_member_waits_for_any_earlier_lease_to_expire(
         a.leases.clear()
         await cluster.open("a")
         await cluster.wait_lease()
-        assert trio.current_time() - started_at >= promise_s(LAN_TIMINGS.lease_s)
+        assert trio.current_time() - started_at >= promise_duration_s(LAN_TIMINGS.lease_s)
 
 
 async def test_bootstrap_that_was_left_in_a_unit_file_changes_nothing(
@@ -233,7 +233,7 @@ async def test_stopping_leader_transfers_leadership_unless_it_is_alone(
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         await trio.sleep(1)
-        await a.member.elector.leave()
+        await a.member.elector.hand_over_before_shutdown()
         assert a.member.view().role == "follower"
         successor = await cluster.wait_lease()
         assert successor.name != "a"
@@ -241,7 +241,7 @@ async def test_stopping_leader_transfers_leadership_unless_it_is_alone(
             await cluster.kill(cluster.daemons[name])
         await cluster.kill(a)
         started_at = trio.current_time()
-        await successor.member.elector.leave()
+        await successor.member.elector.hand_over_before_shutdown()
         assert trio.current_time() - started_at < 0.1
         assert successor.lease is None
 

@@ -46,7 +46,7 @@ from dnslb.election.raft.network.handshake import (
     Hello,
     RunCheck,
     RunIdMessage,
-    greeting_frame,
+    encode_greeting_frame,
 )
 from dnslb.election.raft.network.peer_messages import (
     Alert,
@@ -241,7 +241,7 @@ def test_raft_message_encoding_is_stable(message: Message, data: bytes) -> None:
 
 @pytest.mark.parametrize(("greeting", "data"), GREETING_SAMPLES)
 def test_greeting_encoding_is_stable(greeting: Greeting | RunCheck, data: bytes) -> None:
-    assert greeting_frame(greeting) == data
+    assert encode_greeting_frame(greeting) == data
 
 
 @pytest.mark.parametrize(("message", "data"), PEER_MESSAGE_SAMPLES)
@@ -271,7 +271,7 @@ def test_every_message_type_has_an_encoding_sample() -> None:
 
 
 def test_state_machine_command_encoding_is_stable() -> None:
-    assert state_machine.to_bytes(CHANGES, proposer="n1", wall=7.0) == COMMAND
+    assert state_machine.to_bytes(CHANGES, proposer="n1", now_wall=7.0) == COMMAND
     assert state_machine.from_bytes(COMMAND) == ("n1", 7.0, CHANGES)
 
 

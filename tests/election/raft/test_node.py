@@ -266,7 +266,7 @@ async def test_node_with_a_sqlite_store_keeps_its_state_across_a_restart(
         assert leader.node is not None
         for line in (b"one", b"two"):
             await leader.node.propose(line)
-        leader.node.snapshot()
+        leader.node.take_snapshot()
         await leader.node.propose(b"three")
         await cluster.stop("a")
         leader.store.close()

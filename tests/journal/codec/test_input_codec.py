@@ -157,7 +157,7 @@ EVENTS = (
 def test_event_survives_encoding_round_trip(event) -> None:
     assert is_dataclass(event)
     reader = EventReader(lambda zone, id_: PLAN)
-    lines = [from_bytes(to_bytes(line)) for line in EventWriter().lines(event, NOW)]
+    lines = [from_bytes(to_bytes(line)) for line in EventWriter().encode_event(event, NOW)]
     *_, last_event = (reader.decode(line) for line in lines)
     assert last_event == event
     assert lines[-1].at == NOW
@@ -209,7 +209,7 @@ def test_changed_state_is_written_as_delta_and_read_back_complete() -> None:
         owned_rrsets = {k: o for k, o in owned_rrsets.items() if k.name != f"w{i}.example.org"}
         owned_rrsets[KEY] = OwnedRRset(ZONE, 60 + i, ("192.0.2.2",))
         state = StoredState().apply(RecordDecisions(owned_rrsets, GuardMemory()))
-        (line,) = writer.lines(events_and_actions.StateLoaded(state, 0.0), NOW)
+        (line,) = writer.encode_event(events_and_actions.StateLoaded(state, 0.0), NOW)
         lengths.append(len(to_bytes(line)))
         assert reader.decode(from_bytes(to_bytes(line))) == events_and_actions.StateLoaded(
             state, 0.0

@@ -10,7 +10,7 @@ from dnslb.decide.events_and_actions import ReportArrived
 from dnslb.errors import HistoryUnavailable
 from dnslb.journal.queries import JournalArchive
 from dnslb.journal.what_if.config import simulate_what_if
-from dnslb.journal.what_if.diff import ChangeComparison, compare
+from dnslb.journal.what_if.diff import ChangeComparison, compare_changes
 from dnslb.journal.what_if.simulated_controller import SimulatedChange
 from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
@@ -31,8 +31,9 @@ def compare_replay(directory, settings) -> list[ChangeComparison]:
     begins_wall = archive.earliest_complete_time()
     result = simulate_what_if(archive, settings, begins_wall)
     real_changes = [view for view in archive.changes(begins_wall) if view.applied_wall]
-    return compare(
-        [view for view in real_changes if not result.was_inactive_during(view)], result.simulated
+    return compare_changes(
+        [view for view in real_changes if not result.was_inactive_during(view)],
+        result.simulated_changes,
     )
 
 
@@ -159,7 +160,7 @@ def test_serial_increment_is_replayed_as_such_and_not_as_a_ttl_edit(tmp_path) ->
     archive = JournalArchive(tmp_path)
     _, replayed_change = simulate_what_if(
         archive, sim.settings, archive.earliest_complete_time()
-    ).simulated
+    ).simulated_changes
     assert replayed_change.change == real_change
 
 
@@ -201,7 +202,7 @@ def simulated_change(at_wall: float, before: str, after: str) -> SimulatedChange
 def test_identical_changes_are_paired_by_nearest_time(
     real_changes, replayed_changes, differences
 ) -> None:
-    rows = compare(
+    rows = compare_changes(
         [change(*args) for args in real_changes],
         [simulated_change(*args) for args in replayed_changes],
     )

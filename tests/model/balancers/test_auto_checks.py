@@ -8,7 +8,7 @@ from dnslb.advice.check_failures import describe_detection_failure, detection_fa
 from dnslb.compat.reasons import decode_reason
 from dnslb.model.balancers.auto_checks import (
     HAS_SITE,
-    PAGE,
+    OK_RANGES,
     UP_RANGES,
     AutoCheck,
     DetectionResult,
@@ -17,7 +17,7 @@ from dnslb.model.balancers.auto_checks import (
     detect_check,
     detection_checks,
     detection_result,
-    endpoints_of,
+    expand_check,
     is_weaker,
     template_endpoint,
     with_auto_checks,
@@ -50,7 +50,7 @@ def results_of(**responses: tuple[str, str]) -> list[DetectionResult]:
 
 
 def checks(server: Endpoint, auto_check: AutoCheck) -> list[str]:
-    return [endpoint.monitor.url for endpoint in endpoints_of(server, auto_check)]
+    return [endpoint.monitor.url for endpoint in expand_check(server, auto_check)]
 
 
 def test_detection_requests_use_https_and_http_with_host_header() -> None:
@@ -113,29 +113,29 @@ def test_detected_check_is_the_one_most_servers_pass(
 
 def test_missing_page_fails_check_only_if_page_existed_at_detection() -> None:
     server = template_endpoint(NAME, "192.0.2.1")
-    page, port = endpoints_of(server, AutoCheck("https", 443))
-    assert page.monitor.expect == PAGE
+    page, port = expand_check(server, AutoCheck("https", 443))
+    assert page.monitor.expect == OK_RANGES
     assert (port.monitor.url, port.monitor.interval_s) == ("tcp://192.0.2.1:443", 1.0)
-    api, _ = endpoints_of(server, AutoCheck("https", 443, 404))
+    api, _ = expand_check(server, AutoCheck("https", 443, 404))
     assert api.monitor.expect == UP_RANGES
-    login_check, _ = endpoints_of(
+    login_check, _ = expand_check(
         server, AutoCheck("http", 80, leads_to="https://login.example.com")
     )
-    assert login_check.monitor.expect == (300, 399, *PAGE)
+    assert login_check.monitor.expect == (300, 399, *OK_RANGES)
     assert login_check.monitor.http is not None
     assert login_check.monitor.http.body_regex == HAS_SITE
-    forbidden_check, _ = endpoints_of(server, AutoCheck("http", 80, 403))
+    forbidden_check, _ = expand_check(server, AutoCheck("http", 80, 403))
     assert forbidden_check.monitor.expect == UP_RANGES
     assert forbidden_check.monitor.http.body_regex == HAS_SITE
-    not_found_check, _ = endpoints_of(server, AutoCheck("http", 80, 404))
+    not_found_check, _ = expand_check(server, AutoCheck("http", 80, 404))
     assert not_found_check.monitor.http is None
 
 
 def test_names_on_one_server_share_the_check_of_its_port() -> None:
-    _, first_port_check = endpoints_of(
+    _, first_port_check = expand_check(
         template_endpoint(NAME, "192.0.2.1"), AutoCheck("https", 443)
     )
-    _, second_port_check = endpoints_of(
+    _, second_port_check = expand_check(
         template_endpoint("api.example.org", "192.0.2.1"), AutoCheck("https", 443, 404)
     )
     assert first_port_check == second_port_check
@@ -143,7 +143,7 @@ def test_names_on_one_server_share_the_check_of_its_port() -> None:
 
 def test_configured_settings_override_detected_ones() -> None:
     server = template_endpoint(NAME, "192.0.2.1", expect=(200, 204), interval_s=5.0, timeout_s=3.0)
-    page, port = endpoints_of(server, AutoCheck("https", 443, 404))
+    page, port = expand_check(server, AutoCheck("https", 443, 404))
     assert (page.monitor.expect, page.monitor.interval_s) == ((200, 204), 5.0)
     assert page.monitor.timeout_s == port.monitor.timeout_s == 3.0
 

@@ -30,7 +30,7 @@ def test_only_a_host_name_is_a_target(text):
 
 def test_plan_may_write_one_target():
     plan = Plan(ZONE, (creation(NAME, "CNAME", "a.example."),), 1)
-    plan.check({NAME})
+    plan.validate({NAME})
     assert plan.changes[0].added == ("a.example.",)
 
 
@@ -46,4 +46,4 @@ def test_plan_may_write_one_target():
 )
 def test_plan_with_an_invalid_cname_is_refused(changes, error):
     with pytest.raises(PlanRefused, match=error):
-        Plan(ZONE, tuple(changes), 1).check({NAME, ZONE})
+        Plan(ZONE, tuple(changes), 1).validate({NAME, ZONE})

@@ -45,5 +45,5 @@ def test_wildcard_applies_only_directly_below_the_closest_name_that_exists(
 
 
 def test_new_name_also_brings_its_missing_ancestors_into_existence() -> None:
-    assert APEX_WILDCARD.branch(f"shop.{ZONE}") == f"shop.{ZONE}"
-    assert APEX_WILDCARD.branch(f"a.b.shop.{ZONE}") == f"shop.{ZONE}"
+    assert APEX_WILDCARD.top_ancestor(f"shop.{ZONE}") == f"shop.{ZONE}"
+    assert APEX_WILDCARD.top_ancestor(f"a.b.shop.{ZONE}") == f"shop.{ZONE}"

@@ -111,7 +111,7 @@ async def test_only_large_responses_are_processed_sequentially(
         return LookupResult(records)
 
     async def track_records() -> None:
-        assert await RecordTracker(lookup, (), Clock()).records() == records
+        assert await RecordTracker(lookup, (), Clock()).poll_records() == records
         counter.count_call()
 
     await counter.run_concurrently(track_records)

@@ -38,7 +38,7 @@ class Name:
 
     async def refresh(self) -> None:
         self._clock.jump(300)
-        await self.tracker.records()
+        await self.tracker.poll_records()
 
     async def fail(self, *listed_records: str) -> set[str]:
         self._result = LookupFailed("cannot be looked up", listed_records)

@@ -30,7 +30,7 @@ options use-vc unknown:7
     ("text", "conf"),
     [
         ("", ResolvConf(("127.0.0.1",), ("example.org",))),
-        ("# nothing\nsearch a.example\nsearch b.example", ResolvConf(search=("b.example",))),
+        ("# nothing\nsearch a.example\nsearch b.example", ResolvConf(search_list=("b.example",))),
         (
             POD,
             ResolvConf(
@@ -68,7 +68,7 @@ def test_missing_resolv_conf_defaults_to_localhost(tmp_path: Path) -> None:
 def test_candidate_names_follow_search_list_and_ndots(
     name: str, ndots: int, names: tuple[str, ...]
 ) -> None:
-    assert ResolvConf(search=("a.example", ""), ndots=ndots).candidates(name) == names
+    assert ResolvConf(search_list=("a.example", ""), ndots=ndots).candidate_names(name) == names
 
 
 def test_hosts_file_lookup_ignores_case_comments_and_invalid_lines(tmp_path: Path) -> None:

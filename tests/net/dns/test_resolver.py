@@ -213,4 +213,4 @@ async def test_name_missing_from_dns_falls_back_to_etc_hosts(
     server.servfail_names.add("web")
     with pytest.raises(LookupFailed) as exc_info:
         await resolver.find_addresses("web")
-    assert exc_info.value.listed == (A,)
+    assert exc_info.value.hosts_entries == (A,)

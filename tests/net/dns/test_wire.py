@@ -28,8 +28,8 @@ from dnslb.net.dns.wire import (
     ParsedRRset,
     decode_name,
     encode_name,
+    encode_query,
     parse_response,
-    query,
     sign,
 )
 from dnslb.providers.bind.primary_server import TsigKey
@@ -102,10 +102,10 @@ async def test_bind_responses_parse_the_same_as_with_dnspython(
     update = DynamicUpdate(ZONE)
     update.replace(WWW, "A", 60, [b"\x01\x02\x03\x04"])
     request_builders: list[Callable[[int], bytes]] = [
-        partial(query, *question) for question in QUESTIONS
+        partial(encode_query, *question) for question in QUESTIONS
     ]
     request_builders += [update.to_dry_run_wire, update.to_wire]
-    request_builders.append(lambda id_: query(WWW, "A", id_, edns=True, dnssec=True))
+    request_builders.append(lambda id_: encode_query(WWW, "A", id_, edns=True, dnssec_ok=True))
     for write in request_builders:
         request = sign(write(7), key.signer if key else None, time.time())
         wire = await send_query(server, request)
@@ -125,12 +125,12 @@ def response(request: DnsRequest, *rrsets: dns.rrset.RRset, key: TsigKey | None 
 ADDRESSES = dns.rrset.from_text(f"{WWW}.", 60, "IN", "A", "192.0.2.1", "192.0.2.2")
 TEXT = dns.rrset.from_text(f"{WWW}.", 60, "IN", "TXT", '"some words" "more"')
 CNAME_RRSET = dns.rrset.from_text(f"{WWW}.", 60, "IN", "CNAME", f"a.{ZONE}.")
-UNSIGNED_REQUEST = DnsRequest(query(WWW, "A", 7))
+UNSIGNED_REQUEST = DnsRequest(encode_query(WWW, "A", 7))
 
 
 def test_tampering_with_any_byte_of_signed_response_is_detected() -> None:
     now = time.time()
-    request = sign(query(WWW, "A", 7), KEY.signer, now)
+    request = sign(encode_query(WWW, "A", 7), KEY.signer, now)
     wire = response(request, ADDRESSES, TEXT, key=KEY)
     valid_response = parse_response(wire, request)
     assert valid_response.signed_at is not None
@@ -151,9 +151,9 @@ def test_tampering_with_any_byte_of_signed_response_is_detected() -> None:
 
 def test_signature_is_valid_only_for_its_request_key_and_time() -> None:
     now = time.time()
-    request = sign(query(WWW, "A", 7), KEY.signer, now)
+    request = sign(encode_query(WWW, "A", 7), KEY.signer, now)
     wire = response(request, ADDRESSES, key=KEY)
-    other_request = sign(query(WWW, "A", 7), KEY.signer, now - 1)
+    other_request = sign(encode_query(WWW, "A", 7), KEY.signer, now - 1)
     other_key = TsigKey(KEY.name, KEY.algorithm, b"another secret").signer
     other_name = TsigKey("other-key", KEY.algorithm, KEY.secret).signer
     assert parse_response(wire, request)
@@ -281,4 +281,6 @@ def test_a_question_is_written_as_dnspython_writes_it(rclass: int) -> None:
             WWW, "AAAA", rclass, want_dnssec=dnssec, payload=1232, flags=0, id=7
         )
         message.use_edns(0, dns.flags.DO if dnssec else 0, payload=1232)
-        assert query(WWW, "AAAA", 7, rclass, edns=True, dnssec=dnssec) == message.to_wire()
+        assert (
+            encode_query(WWW, "AAAA", 7, rclass, edns=True, dnssec_ok=dnssec) == message.to_wire()
+        )

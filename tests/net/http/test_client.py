@@ -21,7 +21,7 @@ from dnslb.net.http.client import (
     ResponseTimeout,
     ResponseTooLarge,
 )
-from dnslb.net.listeners import bound_port, open_tcp
+from dnslb.net.listeners import bound_port, open_tcp_listeners
 from dnslb.net.tls import TlsFiles
 from dnslb.providers.autodns.http import AutoDnsHttp, AutoDnsRequest
 from dnslb.providers.autodns.rate_limit import AutoDnsRateLimiter, RequestPriority
@@ -41,7 +41,7 @@ async def call_autodns(url: str) -> None:
 
 
 async def call_upstream(url: str) -> None:
-    await Upstream(url, "fra-1", ssl.create_default_context).fetch()
+    await Upstream(url, "fra-1", ssl.create_default_context).fetch_monitors()
 
 
 async def call_webhook(url: str) -> None:
@@ -52,7 +52,7 @@ async def call_webhook(url: str) -> None:
 async def test_a_connection_is_closed_when_its_tls_handshake_is_cancelled(
     nursery: trio.Nursery, call: Callable[[str], Awaitable[None]]
 ) -> None:
-    (listener,) = await open_tcp(0)
+    (listener,) = await open_tcp_listeners(0)
     client = trio.CancelScope()
 
     async def run() -> None:
@@ -75,7 +75,7 @@ async def test_stalled_proxy_connection_is_closed_on_cancellation(
     call: Callable[[str], Awaitable[None]],
     response: bytes,
 ) -> None:
-    (listener,) = await open_tcp(0)
+    (listener,) = await open_tcp_listeners(0)
     monkeypatch.setenv("HTTPS_PROXY", f"http://127.0.0.1:{bound_port(listener)}")
     client = trio.CancelScope()
 
@@ -122,7 +122,7 @@ class Server:
         self.connection_count = 0
 
     async def start(self, nursery: trio.Nursery) -> str:
-        (listener,) = await open_tcp(0)
+        (listener,) = await open_tcp_listeners(0)
         nursery.start_soon(trio.serve_listeners, self._serve, [listener])
         return f"http://127.0.0.1:{bound_port(listener)}/"
 

@@ -10,7 +10,7 @@ import trio
 
 from dnslb.net.http.messages import Response, ServerRequest
 from dnslb.net.http.server import HttpServer
-from dnslb.net.listeners import bound_port, open_tcp, open_unix
+from dnslb.net.listeners import bound_port, open_tcp_listeners, open_unix_listener
 from dnslb.net.tls import ReloadingContext, TlsListener, client_context, server_context
 from tests.net.certificates import Authority
 from tests.net.raw_clients import HOST, LONG_TIMEOUT_LIMITS
@@ -34,10 +34,10 @@ async def test_only_a_closed_client_has_left(tmp_path: Path, transport: str, cli
         handle, limits=LONG_TIMEOUT_LIMITS, on_error=lambda error: pytest.fail(repr(error))
     )
     if transport == "unix":
-        listener = await open_unix(tmp_path / "s")
+        listener = await open_unix_listener(tmp_path / "s")
         raw_stream = stream = await trio.open_unix_socket(tmp_path / "s")
     else:
-        (listener,) = await open_tcp(0)
+        (listener,) = await open_tcp_listeners(0)
         raw_stream = stream = await trio.open_tcp_stream("127.0.0.1", bound_port(listener))
     if transport == "tls":
         authority = Authority.make(tmp_path)

@@ -314,7 +314,7 @@ async def test_malicious_request_is_rejected_without_affecting_other_clients(
         if attack.closed_at:
             await trio.sleep_until(attack.closed_at + attack.pause_s)
         await trio.testing.wait_all_tasks_blocked()
-        assert httpd.server.stats.open == 0
+        assert httpd.server.stats.open_conns == 0
     assert trio.current_time() <= attack.closed_at + attack.pause_s
     assert bytes(response).startswith(attack.response_prefix)
     assert bool(response) == bool(attack.response_prefix)
@@ -341,9 +341,9 @@ async def test_stalled_reader_is_disconnected_after_send_timeout(
         await client_end.send_all(b"GET %s HTTP/1.1\r\nHost: x\r\n\r\n" % path.encode())
         await trio.sleep(SMALL_LIMITS.send_s - 1)
         await assert_responds_promptly(good_client)
-        assert httpd.server.stats.open == 2
+        assert httpd.server.stats.open_conns == 2
         await trio.sleep(2)
-        assert httpd.server.stats.open == 1
+        assert httpd.server.stats.open_conns == 1
         assert httpd.kinds == [RejectionReason.SEND_TIMEOUT]
         await good_client.stream.aclose()
 

@@ -108,7 +108,7 @@ async def test_events_have_heartbeats() -> None:
     async def ticks() -> AsyncIterator[bytes]:
         yield b"data: tick\n\n"
 
-    response = Response.events(ticks(), heartbeat_s=2)
+    response = Response.event_stream(ticks(), heartbeat_s=2)
     assert (response.heartbeat, response.heartbeat_s) == (b":\n\n", 2)
     assert response.content_type == "text/event-stream"
 

@@ -40,7 +40,7 @@ async def test_connection_flood_from_one_peer_does_not_evict_another(
         await assert_responds_promptly(good_client)
         flood_streams = [connect(httpd, nursery, peer_at("192.0.2.66")) for _ in range(100)]
         await wait_all_tasks_blocked()
-        assert httpd.server.stats.open == 1 + SMALL_LIMITS.connections_per_peer_max
+        assert httpd.server.stats.open_conns == 1 + SMALL_LIMITS.connections_per_peer_max
         assert httpd.kinds == [RejectionReason.EVICTED] * 90
         await assert_responds_promptly(good_client)
         assert await read_all(flood_streams[0]) == b""  # the longest idle had to go
@@ -62,7 +62,7 @@ async def test_full_server_evicts_from_peer_with_most_connections(
         for _ in range(8):
             connect(httpd, nursery, peer_at("192.0.2.66"))
         await wait_all_tasks_blocked()
-        assert httpd.server.stats.open == SMALL_LIMITS.connections_max
+        assert httpd.server.stats.open_conns == SMALL_LIMITS.connections_max
         newcomers = [
             KeepAliveClient(connect(httpd, nursery, peer_at(f"192.0.2.{n}"))) for n in (80, 81)
         ]
@@ -96,7 +96,7 @@ async def test_unix_connection_limit_applies_per_user(autojump_clock: MockClock)
         for pid in range(SMALL_LIMITS.connections_per_peer_max + 3):
             connect(httpd, nursery, PeerIdentity(credentials=UnixCredentials(pid, 1000, 1000)))
         await wait_all_tasks_blocked()
-        assert httpd.server.stats.open == SMALL_LIMITS.connections_per_peer_max
+        assert httpd.server.stats.open_conns == SMALL_LIMITS.connections_per_peer_max
         await assert_responds_promptly(
             KeepAliveClient(
                 connect(httpd, nursery, PeerIdentity(credentials=UnixCredentials(5, 0, 0)))
@@ -248,7 +248,7 @@ async def test_cancellation_stops_server_immediately(autojump_clock: MockClock) 
         nursery.cancel_scope.cancel()
     assert trio.current_time() == 0
     assert listener.is_closed
-    assert (httpd.server.stats.open, httpd.cleanups) == (0, ["events"])
+    assert (httpd.server.stats.open_conns, httpd.cleanups) == (0, ["events"])
 
 
 # ----------------------------------------------------------------------- interruption, anywhere
@@ -297,7 +297,7 @@ async def test_interruption_after_any_request_byte_leaks_nothing(
         began_at = trio.current_time()
         await _exchange_until(httpd, byte_count, interruption)
         assert httpd.errors == []
-        assert httpd.server.stats.open == 0
+        assert httpd.server.stats.open_conns == 0
         assert httpd.server.stats.bodies_bytes == 0
         assert set(httpd.kinds) <= {RejectionReason.DISCONNECTED, RejectionReason.GRACE_ENDED}
         assert trio.current_time() - began_at <= SMALL_LIMITS.grace_s
@@ -319,7 +319,7 @@ async def test_interruption_at_any_point_of_response_leaks_nothing(
                         await client_end.receive_some(8)
                 await client_end.aclose()
                 await wait_all_tasks_blocked()
-                assert httpd.server.stats.open == 0
+                assert httpd.server.stats.open_conns == 0
             assert httpd.errors == []
 
 
@@ -346,7 +346,7 @@ async def test_error_in_handler_nursery_during_cancellation_is_reported(
         await wait_all_tasks_blocked()
         httpd.server.shutdown()
     assert len(httpd.errors) == 1
-    assert httpd.server.stats.open == 0
+    assert httpd.server.stats.open_conns == 0
 
 
 @pytest.mark.parametrize("name", ["idle_s", "header_bytes_max", "connections_max", "grace_s"])

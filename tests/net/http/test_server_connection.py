@@ -210,7 +210,7 @@ async def test_client_disconnect_releases_stream_immediately(
     await stream.aclose()
     await trio.testing.wait_all_tasks_blocked()
     assert httpd.cleanups == ["events"]
-    assert httpd.server.stats.open == 0
+    assert httpd.server.stats.open_conns == 0
     assert (trio.current_time(), httpd.errors, httpd.kinds) == (0, [], [])
 
 

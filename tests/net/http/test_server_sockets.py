@@ -17,7 +17,7 @@ import trio.testing
 from trio.testing import MockClock
 
 from dnslb.net.http.server_connection import RejectionReason
-from dnslb.net.listeners import bound_port, open_tcp, open_unix
+from dnslb.net.listeners import bound_port, open_tcp_listeners, open_unix_listener
 from dnslb.net.tls import ReloadingContext, TlsFiles, TlsListener, client_context, server_context
 from tests.net.certificates import Authority
 from tests.net.raw_clients import (
@@ -55,13 +55,13 @@ async def running_server(
         await nursery.start(httpd.server.serve, listeners)
         yield nursery
         httpd.server.shutdown()
-    assert httpd.server.stats.open == 0
+    assert httpd.server.stats.open_conns == 0
 
 
 @asynccontextmanager
 async def running_tls_server(httpd: HttpServerHarness, files: TlsFiles) -> AsyncIterator[int]:
     context = ReloadingContext(files, server_context, on_problem=httpd.errors.append).context
-    listeners = await open_tcp(0)
+    listeners = await open_tcp_listeners(0)
     async with running_server(httpd, [TlsListener(listener, context) for listener in listeners]):
         yield bound_port(listeners[0])
 
@@ -86,7 +86,7 @@ async def read_to_end(stream: trio.abc.ReceiveStream) -> bytes:
 
 async def test_unix_socket_request_carries_peer_credentials(tmp_path: Path) -> None:
     httpd, path = HttpServerHarness(LONG_TIMEOUT_LIMITS), tmp_path / "a.sock"
-    async with running_server(httpd, [await open_unix(path)]):
+    async with running_server(httpd, [await open_unix_listener(path)]):
         stream = await trio.open_unix_socket(str(path))
         assert await KeepAliveClient(stream).request("/echo", b"hi") == (200, b"hi")
         await stream.aclose()
@@ -99,8 +99,8 @@ async def test_unix_socket_request_carries_peer_credentials(tmp_path: Path) -> N
 async def test_status_413_is_delivered_while_client_is_still_sending(tmp_path: Path) -> None:
     # Closing with unread bytes would reset the connection, on TCP and unix sockets alike.
     httpd = HttpServerHarness(LONG_TIMEOUT_LIMITS)
-    unix_listener = await open_unix(tmp_path / "a.sock")
-    (tcp_listener,) = await open_tcp(0)
+    unix_listener = await open_unix_listener(tmp_path / "a.sock")
+    (tcp_listener,) = await open_tcp_listeners(0)
     async with running_server(httpd, [unix_listener, tcp_listener]):
         for stream in (
             await trio.open_unix_socket(str(tmp_path / "a.sock")),
@@ -160,7 +160,7 @@ async def test_garbage_instead_of_tls_handshake_closes_connection(
             await junk_stream.aclose()
         valid_stream = await tls_stream(port, agent_context)
         assert await KeepAliveClient(valid_stream).request() == (200, b"fine\n")
-        assert httpd.server.stats.open == 1
+        assert httpd.server.stats.open_conns == 1
         await valid_stream.aclose()
     assert httpd.kinds == [RejectionReason.HANDSHAKE_FAILED] * 20
     assert httpd.errors == []
@@ -238,7 +238,7 @@ async def test_shutdown_aborts_handshake_in_progress(
 
 async def test_client_disconnect_before_serving_causes_no_error() -> None:
     httpd = HttpServerHarness(LONG_TIMEOUT_LIMITS)
-    (listener,) = await open_tcp(0)
+    (listener,) = await open_tcp_listeners(0)
     client = await trio.open_tcp_stream("127.0.0.1", bound_port(listener))
     server_stream = await listener.accept()
     # With a linger time of 0, closing resets the connection.
@@ -246,6 +246,6 @@ async def test_client_disconnect_before_serving_causes_no_error() -> None:
     await client.aclose()
     await trio.lowlevel.wait_readable(server_stream.socket)
     await httpd.server.serve_stream(server_stream)
-    assert httpd.server.stats.open == 0
+    assert httpd.server.stats.open_conns == 0
     assert httpd.errors == []
     await listener.aclose()

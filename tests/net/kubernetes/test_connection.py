@@ -241,7 +241,7 @@ async def test_threads_of_abandoned_calls_exit_at_the_deadline(tmp_path: Path) -
         async with trio.open_nursery() as nursery:
             for _ in range(CALLS_MAX * 3):
                 nursery.start_soon(abandon_call)
-        assert client.threads_busy <= CALLS_MAX
+        assert client.busy_thread_count <= CALLS_MAX
         await wait_until_idle(client)
         kube_api.api.faults.clear()
         assert await client.read(ObjectKind.LEASE, NAME) is None

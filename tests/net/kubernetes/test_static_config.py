@@ -57,9 +57,9 @@ def test_token_file_is_reread_after_a_minute(pod: Path, monkeypatch: pytest.Monk
     monkeypatch.setattr(static_config, "boot_s", lambda: 0.0)
     config = read_service_account(pod)
     (pod / "token").write_text("second")
-    assert config.authorization() == "Bearer first"
+    assert config.auth_header() == "Bearer first"
     monkeypatch.setattr(static_config, "boot_s", lambda: 60.0)
-    assert config.authorization() == "Bearer second"
+    assert config.auth_header() == "Bearer second"
 
 
 @pytest.mark.parametrize("name", ["token", "ca.crt"])

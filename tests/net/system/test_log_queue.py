@@ -16,7 +16,7 @@ from dnslb.agent import main as agent_main
 from dnslb.cli.main import run as run_dnslb
 from dnslb.daemon import process
 from dnslb.net.system import log_queue
-from dnslb.net.system.log_queue import LogQueue, dropped_log_lines
+from dnslb.net.system.log_queue import LogQueue, dropped_log_line_count
 from tests.doubles.pki import Authority
 from tests.patience import WAIT_TIMEOUT_S
 
@@ -64,7 +64,7 @@ def test_lines_that_a_full_disk_rejects_are_counted(monkeypatch):
         queue.drain(WAIT_TIMEOUT_S)
         queue.stop()
     monkeypatch.setattr(sys, "stderr", queue)
-    assert dropped_log_lines() == 2
+    assert dropped_log_line_count() == 2
 
 
 @pytest.mark.parametrize("program", ["daemon", "agent"])

@@ -61,7 +61,7 @@ def test_reloading_includes_monotonic_timestamp(supervisor: socket.socket) -> No
 
 
 def test_long_status_is_truncated(supervisor: socket.socket) -> None:
-    assert SystemdNotifier(supervisor.getsockname()).status("ü" * 5000)
+    assert SystemdNotifier(supervisor.getsockname()).notify_status("ü" * 5000)
     message = supervisor.recv(10_000).decode()
     assert message == f"STATUS={'ü' * (STATUS_CHARACTERS_MAX - 3)}..."
 
@@ -103,14 +103,14 @@ async def test_a_short_watchdog_is_fed_in_time(
 async def test_run_returns_immediately_without_notify_socket() -> None:
     with trio.fail_after(5):
         await SystemdNotifier(None).run(str)
-        assert not await SystemdNotifier(None).ready_with_retry()
+        assert not await SystemdNotifier(None).notify_ready_with_retry()
 
 
 @pytest.mark.parametrize(
     ("notify_with_retry", "message"),
     [
-        (SystemdNotifier.ready_with_retry, b"READY=1"),
-        (SystemdNotifier.reloading_with_retry, b"RELOADING=1"),
+        (SystemdNotifier.notify_ready_with_retry, b"READY=1"),
+        (SystemdNotifier.notify_reloading_with_retry, b"RELOADING=1"),
     ],
 )
 async def test_notification_is_retried_until_systemd_accepts_it(

@@ -26,7 +26,7 @@ async def test_command_that_ignores_stdin_does_not_block() -> None:
 
 async def test_timeout_kills_command_and_its_children() -> None:
     result = await run_command(["sh", "-c", "echo begun; sleep 1000 & wait"], 0.5)
-    assert result.code is None
+    assert result.exit_code is None
 
 
 async def test_a_cancelled_command_is_killed(tmp_path: Path) -> None:

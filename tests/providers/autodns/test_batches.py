@@ -193,12 +193,12 @@ async def test_bulk_results_are_evaluated_per_zone(
 @pytest.mark.parametrize(
     "fault",
     [
-        {"reset": True, "lands": True},
+        {"reset": True, "takes_effect": True},
         {"hangs_up": True},
-        {"status": 502, "body": BAD_GATEWAY_HTML, "lands": True},
+        {"status": 502, "body": BAD_GATEWAY_HTML, "takes_effect": True},
         {"status": 200, "body": BAD_GATEWAY_HTML},
         {"status": 200, "body": b'{"status":{"type":"SUCCESS"},"data":[{}]}'},
-        {"delay_s": 11.0, "lands": True},
+        {"delay_s": 11.0, "takes_effect": True},
     ],
 )
 async def test_bulk_call_without_response_has_unknown_outcome_for_every_zone(

@@ -11,7 +11,7 @@ from hypothesis import given, strategies as st
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.model.dns.records import Change, RRset, RRsetKey
 from dnslb.providers.autodns.responses import AutoDnsResponse
-from dnslb.providers.autodns.zone import Body, patch_body, to_contents
+from dnslb.providers.autodns.zone import PatchBody, parse_zone_contents, patch_body
 from dnslb.providers.common.service_zone import ZoneSnapshot, names_to_read
 from tests.doubles.autodns.zones import Zones, record
 
@@ -21,7 +21,7 @@ ADDRESSES = [f"192.0.2.{n}" for n in range(6)]
 
 
 def parse_snapshot(response: AutoDnsResponse, zone: str, names: Collection[str]) -> ZoneSnapshot:
-    contents = to_contents(response, zone, SERVER, names_to_read(zone, names))
+    contents = parse_zone_contents(response, zone, SERVER, names_to_read(zone, names))
     return ZoneSnapshot("AutoDNS", zone, frozenset(names), contents)
 
 
@@ -31,12 +31,12 @@ def snapshot_of(zones: Zones) -> ZoneSnapshot:
     )
 
 
-def body_of(view: ZoneSnapshot, changes: list[Change]) -> Body:
+def body_of(view: ZoneSnapshot, changes: list[Change]) -> PatchBody:
     return patch_body(ZONE, view.edits(changes))
 
 
-def marker_body(view: ZoneSnapshot, *texts: str) -> Body:
-    return patch_body(ZONE, [view.edit(view.marker, 300, texts)])
+def marker_body(view: ZoneSnapshot, *texts: str) -> PatchBody:
+    return patch_body(ZONE, [view.make_edit(view.marker, 300, texts)])
 
 
 def name_spellings(name: str) -> st.SearchStrategy[str | None]:

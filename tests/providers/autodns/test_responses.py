@@ -58,7 +58,7 @@ def test_complete_success_response_is_parsed() -> None:
         new={"field": True},
     )
     response = parse_response(200, {}, body)
-    assert (response.kind, response.code, response.summary) == ("SUCCESS", "S0205", 3)
+    assert (response.kind, response.code, response.total_count) == ("SUCCESS", "S0205", 3)
     assert response.data == ({"origin": "example.org"},)
     assert error_for_read(response, "x") is error_for_write(response, "x") is None
     assert str(response) == "HTTP 200, S0205 (Gut.), stid 20261123-app1-100001"

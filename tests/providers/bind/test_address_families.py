@@ -29,7 +29,7 @@ async def test_check_provider_requires_only_the_address_families_in_use(
     for name in standbys:
         flags += ["-lb", f"{name}.{ZONE}=tcp://127.0.0.1:9,tcp://[::1]:9"]
     config = load_config(flags, {"HOME": str(tmp_path)})
-    bundle = make_provider_bundle(config, Clock(), beside=True)
+    bundle = make_provider_bundle(config, Clock(), may_share_state=True)
     findings: list[ProviderFinding] = []
     await ReadOnlyProviderCheck(config, bundle, findings.append).run()
     await bundle.aclose()

@@ -10,7 +10,7 @@ import trio
 import trio.testing
 
 from dnslb.errors import OutcomeUnknown, ProviderRefusal, ProviderTemporary
-from dnslb.net.dns.wire import query
+from dnslb.net.dns.wire import encode_query
 from dnslb.providers.bind.connections import (
     ASSUME_ALIVE_S,
     CONNECT_S_MAX,
@@ -40,7 +40,7 @@ from tests.system.ports import free_port
 from tests.system.servers.named import KEY, NamedZone, StartNamed
 
 ZONE = "example.org"
-SOA_QUERY = partial(query, ZONE, "SOA")
+SOA_QUERY = partial(encode_query, ZONE, "SOA")
 UPDATE = DynamicUpdate(ZONE).to_wire
 OTHER_KEY = TsigKey(KEY.name, KEY.algorithm, b"another secret, of anybody at all")
 

@@ -397,7 +397,7 @@ def test_empty_or_overlong_owner_id_is_rejected_at_construction() -> None:
     for owner_id in ("", "x" * 200):
         with pytest.raises(InvalidValue):
             Rfc2136Provider(("127.0.0.1", 53), KEY, owner_id)
-        Rfc2136Provider(("127.0.0.1", 53), KEY, owner_id, ownership=False)
+        Rfc2136Provider(("127.0.0.1", 53), KEY, owner_id, uses_marker=False)
 
 
 async def test_fence_operations_fail_for_a_zone_the_server_does_not_serve(

@@ -326,7 +326,7 @@ async def test_error_rcode_is_never_treated_as_success_or_empty_result(
 ) -> None:
     peer = Peer(nursery, respond_with(rcode=rcode))
     server = ("ns.test", 53)
-    provider = Rfc2136Provider(server, None, "tests", ownership=False, connect=peer.connect)
+    provider = Rfc2136Provider(server, None, "tests", uses_marker=False, connect=peer.connect)
     operations: list[Awaitable[object]] = [
         provider.read(ZONE, frozenset({WWW})),
         apply_plan(provider, make_plan()),
@@ -350,7 +350,7 @@ async def test_lost_update_response_has_unknown_outcome(
 
     peer = Peer(nursery, handler)
     provider = Rfc2136Provider(
-        ("ns.test", 53), None, "tests", ownership=False, connect=peer.connect
+        ("ns.test", 53), None, "tests", uses_marker=False, connect=peer.connect
     )
     with pytest.raises(OutcomeUnknown, match="will be read again"):
         await apply_plan(provider, make_plan())

@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from dnslb.errors import ProviderError
-from dnslb.net.dns.wire import query, sign
+from dnslb.net.dns.wire import encode_query, sign
 from dnslb.providers.bind.connections import DnsServerClient
 from dnslb.providers.bind.primary_server import PrimaryServer, TsigKey, parse_key
 from dnslb.providers.bind.provider import Rfc2136Provider
@@ -75,7 +75,7 @@ def test_secret_is_absent_from_reprs() -> None:
 
 
 def test_secret_is_absent_from_requests() -> None:
-    request = sign(query(ZONE, "SOA", 7), WRONG_KEY.signer, 0.0)
+    request = sign(encode_query(ZONE, "SOA", 7), WRONG_KEY.signer, 0.0)
     assert SECRET not in request.wire
     assert_no_secret(repr(request))
 
@@ -123,9 +123,9 @@ async def test_secret_is_absent_from_errors_of_failed_exchanges(
     client = peer.make_client(WRONG_KEY)
     async with client.checkout() as checkout:
         with pytest.raises(ProviderError) as query_error:
-            await checkout.query(partial(query, ZONE, "SOA"))
+            await checkout.query(partial(encode_query, ZONE, "SOA"))
     async with client.checkout() as checkout:
         with pytest.raises(ProviderError) as update_error:
-            await checkout.send_update(client.sign(partial(query, ZONE, "SOA")))
+            await checkout.send_update(client.sign(partial(encode_query, ZONE, "SOA")))
     for error in (query_error.value, update_error.value):
         assert_no_secret(format_traceback(error))

@@ -144,7 +144,7 @@ async def test_update_that_spans_a_server_change_has_unknown_outcome(
         await respond(peer, stream, wire)
 
     peer = Peer(nursery, handler)
-    provider = Rfc2136Provider((HOST, PORT), None, "", ownership=False, connect=peer.connect)
+    provider = Rfc2136Provider((HOST, PORT), None, "", uses_marker=False, connect=peer.connect)
     reading = ZoneReading(ZONE, frozenset({WWW}), {}, {})
     prepared_write = await provider.prepare(plan(reading, address_rrset(WWW, "192.0.2.2")), TOKEN)
     with pytest.raises(OutcomeUnknown, match=r"a reload changed the name server from .* to 192"):

@@ -13,8 +13,8 @@ import dns.update
 import pytest
 from hypothesis import given, strategies as st
 
-from dnslb.net.dns.wire import query, sign
-from dnslb.providers.bind.primary_server import ALGORITHMS, TsigKey
+from dnslb.net.dns.wire import encode_query, sign
+from dnslb.providers.bind.primary_server import TSIG_ALGORITHMS, TsigKey
 from dnslb.providers.bind.update_messages import (
     DynamicUpdate,
     MessageTooLarge,
@@ -45,7 +45,7 @@ def parse_update(wire: bytes) -> dns.update.UpdateMessage:
 
 
 def test_query_does_not_request_recursion() -> None:
-    message = dns.message.from_wire(query("www.example.org", "AAAA", 4711))
+    message = dns.message.from_wire(encode_query("www.example.org", "AAAA", 4711))
     assert (message.id, message.flags, message.opcode()) == (4711, 0, dns.opcode.QUERY)
     assert str(message.question[0]) == "www.example.org. IN AAAA"
 
@@ -93,10 +93,10 @@ def test_rrset_deletion_and_txt_record_are_encoded_correctly() -> None:
     assert update_lines[-1] == '_dnslb.example.org. 60 IN TXT "a b;c"'
 
 
-@pytest.mark.parametrize("algorithm", ALGORITHMS)
+@pytest.mark.parametrize("algorithm", TSIG_ALGORITHMS)
 def test_tsig_signature_is_verified_by_dnspython(algorithm: str) -> None:
     key = TsigKey("dnslb-key", algorithm, b"a secret of thirty-two characters")
-    request = sign(query("www.example.org", "A", 99), key.signer, time.time())
+    request = sign(encode_query("www.example.org", "A", 99), key.signer, time.time())
     signer = dns_key(key)
     message = dns.message.from_wire(request.wire, keyring={signer.name: signer})
     assert message.had_tsig
@@ -105,7 +105,7 @@ def test_tsig_signature_is_verified_by_dnspython(algorithm: str) -> None:
 
 
 def test_without_a_key_nothing_is_signed() -> None:
-    wire = query("www.example.org", "A", 99)
+    wire = encode_query("www.example.org", "A", 99)
     assert sign(wire, None, 0.0).wire == wire
 
 

@@ -16,7 +16,7 @@ import trio.testing
 
 from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderRefusal, ProviderTemporary
 from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
-from dnslb.net.dns.wire import query
+from dnslb.net.dns.wire import encode_query
 from dnslb.providers.bind.connections import PARALLEL_UPDATES_MAX
 from dnslb.providers.bind.provider import BATCH_SIZE_MAX, PreparedUpdate, Rfc2136Provider
 from tests.patience import WAIT_TIMEOUT_S
@@ -264,7 +264,7 @@ def creation_plan(name: str = WWW) -> Plan:
 
 
 def provider_of(peer: Peer) -> Rfc2136Provider:
-    return Rfc2136Provider(("ns.test", 53), None, "tests", ownership=False, connect=peer.connect)
+    return Rfc2136Provider(("ns.test", 53), None, "tests", uses_marker=False, connect=peer.connect)
 
 
 async def test_number_of_concurrent_updates_is_limited(
@@ -281,7 +281,9 @@ async def test_number_of_concurrent_updates_is_limited(
     await trio.testing.wait_all_tasks_blocked()
     assert len(prepared_writes) == PARALLEL_UPDATES_MAX
     # Reading goes on meanwhile.
-    assert (await provider._client.query(partial(query, ZONE, "SOA"))).rcode == dns.rcode.NOERROR
+    assert (
+        await provider._client.query(partial(encode_query, ZONE, "SOA"))
+    ).rcode == dns.rcode.NOERROR
     await prepared_writes.pop().aclose()
     await prepared_writes[0].send()
     await prepared_writes.pop(0).aclose()

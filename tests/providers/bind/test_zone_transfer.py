@@ -19,7 +19,7 @@ import trio
 
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.model.dns.records import RRsetKey
-from dnslb.net.dns.wire import BadMessage, DnsRequest, encode_name, query, sign
+from dnslb.net.dns.wire import BadMessage, DnsRequest, encode_name, encode_query, sign
 from dnslb.providers.bind import provider as rfc2136
 from dnslb.providers.bind.connections import DnsServerClient
 from dnslb.providers.bind.primary_server import PrimaryServer, TsigKey
@@ -72,7 +72,9 @@ async def test_a_large_zone_is_read_as_dnspython_reads_it(named: StartNamed) -> 
     records = {key: observed_records.records(*key) for key in observed_records.found}
     assert {k: (r.ttl, set(r.rdatas)) for k, r in records.items() if r.rdatas} == rrsets
     aliases = {
-        name: alias.target for name in types_by_name if (alias := observed_records.alias(name))
+        name: alias.target
+        for name in types_by_name
+        if (alias := observed_records.alias_result(name))
     }
     assert aliases == cnames
     assert len(rrsets) == 2 * 1000 + 3
@@ -106,7 +108,7 @@ class RecordedTransfer:
 
 async def record(server: Named, key: TsigKey | None = KEY) -> RecordedTransfer:
     client = DnsServerClient(PrimaryServer(*server.address, key))
-    request = client.sign(partial(query, ZONE, "AXFR"))
+    request = client.sign(partial(encode_query, ZONE, "AXFR"))
     connection = await client.connect()
     await connection.send(request.wire, limit_s=5)
     reader = TransferReader(ZONE, NAMES_BY_WIRE, request)
@@ -210,13 +212,13 @@ HOST = f"n1.{ZONE}. A 192.0.2.1"
 def test_transfer_of_invalid_structure_or_mixed_versions_is_rejected(
     sections: list[list[str]], reason: str
 ) -> None:
-    request = DnsRequest(query(ZONE, "AXFR", 7))
+    request = DnsRequest(encode_query(ZONE, "AXFR", 7))
     with pytest.raises(BadMessage, match=reason):
         RecordedTransfer(request, []).read(make_messages(*sections, request=request))
 
 
 def test_a_whole_transfer_may_come_in_one_message_or_in_many() -> None:
-    request = DnsRequest(query(ZONE, "AXFR", 7))
+    request = DnsRequest(encode_query(ZONE, "AXFR", 7))
     for sections in ([[SOA, HOST, SOA]], [[SOA], [HOST], [SOA]]):
         reader = RecordedTransfer(request, []).read(make_messages(*sections, request=request))
         assert reader.is_done
@@ -224,7 +226,7 @@ def test_a_whole_transfer_may_come_in_one_message_or_in_many() -> None:
 
 
 def test_not_each_message_has_to_be_signed() -> None:
-    request = sign(query(ZONE, "AXFR", 7), KEY.signer, time.time())
+    request = sign(encode_query(ZONE, "AXFR", 7), KEY.signer, time.time())
     sections = [[SOA], [HOST], [HOST], [HOST], [SOA]]
     for signed_indexes in ({0, 4}, {0, 2, 4}, {0, 1, 2, 3, 4}):
         messages = make_messages(*sections, request=request, signed_indexes=signed_indexes)
@@ -260,7 +262,7 @@ def test_not_each_message_has_to_be_signed() -> None:
     ids=["cut", "forward pointer", "own pointer", "long label", "more records", "empty"],
 )
 def test_a_malformed_message_is_dropped(damage: object) -> None:
-    request = DnsRequest(query(ZONE, "AXFR", 7))
+    request = DnsRequest(encode_query(ZONE, "AXFR", 7))
     (wire,) = make_messages([SOA, HOST, SOA], request=request)
     with pytest.raises(BadMessage):
         RecordedTransfer(request, []).read([damage(wire)])  # type: ignore[operator]

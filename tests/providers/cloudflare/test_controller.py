@@ -166,7 +166,7 @@ async def test_proxy_turned_on_since_the_last_read_is_noticed_by_the_write(
     api.edit(WWW, A, proxied=True)
     await harness.vote(A, "down")
     assert api.fields_at(WWW, "proxied") == {B: (True,)}
-    assert harness.sim.status.zones[ZONE].proxied == {WWW}
+    assert harness.sim.status.zones[ZONE].proxied_lbs == {WWW}
     assert [record.proxied for record in harness.sim.state.checkpoint.owned.values()] == [True]
 
 
@@ -179,7 +179,7 @@ async def test_ttl_applies_to_a_proxied_name_in_a_paused_zone(
     harness = await start(backend, A, B, ttl=60)
     await harness.vote(A, "down")
     status = harness.sim.status
-    assert status.zones[ZONE].proxied == frozenset()
+    assert status.zones[ZONE].proxied_lbs == frozenset()
     assert [(change.state, change.ttl_before) for change in status.changes] == [("applied", 300)]
     await harness.vote(A, "up")
     await harness.assert_no_more_writes(writes=2)
@@ -200,7 +200,7 @@ async def test_drain_notices_that_the_zone_was_paused_since_the_last_read(
     await harness.feed(WriteEnded(WriteOutcome(plan, Failure("conflict", "was paused"))))
     await harness.wait(2)
     assert list(api.fields_at(WWW)) == [B]
-    assert harness.sim.status.zones[ZONE].proxied == frozenset()
+    assert harness.sim.status.zones[ZONE].proxied_lbs == frozenset()
 
 
 @pytest.mark.parametrize(

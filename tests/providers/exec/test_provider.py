@@ -110,7 +110,7 @@ async def test_get_fails_if_a_child_keeps_its_output_open() -> None:
             if (result := await command.run(["get"])).is_left_open:
                 break
     failure = command.failure(ProviderTemporary, "get", result)
-    assert result.code is None
+    assert result.exit_code is None
     assert "exited with 0, but a child process kept its output open" in str(failure)
 
 
@@ -247,7 +247,7 @@ async def test_failed_command_leaves_no_child_that_could_write_later(tmp_path: P
     os.mkfifo(fifo := tmp_path / "fifo")
     async with trio.lowlevel.FdStream(os.open(fifo, os.O_RDONLY | os.O_NONBLOCK)) as stream:
         script = f"exec 3>{fifo}; (sleep 3; echo late >&3) >&- 2>&- & exit 1"
-        assert (await DnsCommand(shell_command(script)).run(["set"])).code == 1
+        assert (await DnsCommand(shell_command(script)).run(["set"])).exit_code == 1
         assert await stream.receive_some() == b""
 
 
@@ -409,7 +409,7 @@ async def test_hosts_example_does_not_delete_a_line_that_has_other_names(tmp_pat
     """Such a line may be added between dnslb's read and its write."""
     (file := tmp_path / "hosts").write_text(line := f"192.0.2.1 {WWW} nas\n")
     result = await DnsCommand(f"{HOSTS} {file}").run(["set", ZONE, WWW, "A", "0"])
-    assert (result.code, file.read_text()) == (1, line)
+    assert (result.exit_code, file.read_text()) == (1, line)
     assert b"must be alone on its line" in result.stderr
 
 

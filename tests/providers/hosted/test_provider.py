@@ -17,7 +17,7 @@ from dnslb.ports import Alerts
 from dnslb.providers.common import marker
 from dnslb.providers.common.call_budget import CallBudget, urgent_calls
 from dnslb.providers.common.call_order import Turn
-from dnslb.providers.hosted.api import Batch, Listing
+from dnslb.providers.hosted.api import Batch, ZoneListing
 from dnslb.providers.hosted.provider import HostedProvider
 from tests.conformance.fence import FenceHarness, FenceSuite, fence_of
 from tests.conformance.provider import (
@@ -270,7 +270,7 @@ async def test_nothing_is_written_if_the_machine_was_suspended_during_the_read(
     backend.provider = HostedProvider(backend.api, TOKEN.owner_id, RateLimit(5, 1.0), clock=clock)
     read_name = backend.api.read_name
 
-    async def suspend_first(zone: str, name: str) -> Listing:
+    async def suspend_first(zone: str, name: str) -> ZoneListing:
         clock.suspend(60)
         return await read_name(zone, name)
 

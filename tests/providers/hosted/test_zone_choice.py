@@ -100,7 +100,7 @@ async def test_managed_name_stays_in_a_private_zone_without_its_endpoints(
 async def test_large_zone_is_searched_by_name(
     backend: Route53Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("dnslb.providers.route53.zones.SMALL_ZONE_MAX", 0)
+    monkeypatch.setattr("dnslb.providers.route53.zones.SMALL_ZONE_RRSETS_MAX", 0)
     add_subzone(backend, "private", ZONE)
     assert await backend.provider.find_zone(NAME) == ZONE
     assert all("name" in call.query for call in backend.aws.calls if call.path.endswith("rrset"))

@@ -65,7 +65,9 @@ class OctodnsHarness:
         self.settings = {"path": str(self.path), **settings}
 
     def provider(self, *, accepted: WriteBehaviour = "zone", **options: Any) -> OctodnsProvider:
-        return OctodnsProvider(NAME, self.settings, TOKEN.owner_id, accepted=accepted, **options)
+        return OctodnsProvider(
+            NAME, self.settings, TOKEN.owner_id, accepted_behaviour=accepted, **options
+        )
 
     def in_process_provider(
         self, *, ownership: bool = True, **hooks: Callable[[], object]
@@ -157,7 +159,7 @@ class LocalService(OctodnsService):
         self._provider = provider
         self._hooks = hooks
 
-    async def _list_from_worker(self) -> frozenset[str]:
+    async def _list_zones_in_worker(self) -> frozenset[str]:
         result = await LocalJob(self._provider).run_task(
             worker_protocol.ListZonesTask(), worker_protocol.ListZonesResult
         )

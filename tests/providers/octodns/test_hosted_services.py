@@ -9,8 +9,8 @@ import pytest
 from dnslb.errors import OutcomeUnknown, ProviderRefusal, ProviderTemporary
 from dnslb.model.dns.records import Change, Plan, RRsetKey
 from dnslb.model.election.lease import FencingToken
-from dnslb.providers.octodns.adapters.selection import with_defaults
-from dnslb.providers.octodns.class_loader import load_class
+from dnslb.providers.octodns.adapters.selection import with_default_settings
+from dnslb.providers.octodns.class_loader import load_provider_class
 from tests.conformance.provider import API, NEW_NAME, TOKEN, WWW, ZONE, apply_plan, rrset
 from tests.doubles.hosted import cloudflare, hetzner, route53
 from tests.doubles.hosted.api import Fault, HostedApi, Reply
@@ -270,15 +270,19 @@ async def test_rejection_is_a_refusal_only_if_nothing_was_written(
 
 
 def test_defaults_apply_unless_the_user_or_a_subclass_sets_them() -> None:
-    kind = load_class(PROVIDER_CLASSES[Cloudflare])
-    settings = with_defaults(kind, {"min_ttl": 30})
+    kind = load_provider_class(PROVIDER_CLASSES[Cloudflare])
+    settings = with_default_settings(kind, {"min_ttl": 30})
     expected = {"min_ttl": 30, "pagerules": False, "retry_period": 1, "records_per_page": 5000}
     assert {key: settings[key] for key in expected} == expected
-    assert with_defaults(type("Plain", (kind,), {}), {})["min_ttl"] == 60
-    assert with_defaults(type("Own", (kind,), {"__init__": lambda self, name: None}), {}) == {}
-    internal_class = load_class("octodns_cloudflare.CloudflareInternalProvider")
+    assert with_default_settings(type("Plain", (kind,), {}), {})["min_ttl"] == 60
     assert (
-        internal_class("test", **with_defaults(internal_class, {"account_id": "a"})).retry_period
+        with_default_settings(type("Own", (kind,), {"__init__": lambda self, name: None}), {}) == {}
+    )
+    internal_class = load_provider_class("octodns_cloudflare.CloudflareInternalProvider")
+    assert (
+        internal_class(
+            "test", **with_default_settings(internal_class, {"account_id": "a"})
+        ).retry_period
         == 1
     )
 

@@ -119,4 +119,7 @@ def test_unprintable_exception_is_reported_by_its_type() -> None:
         class_loader.convert_provider_errors("It failed"),
     ):
         raise UnprintableError
-    assert (exc_info.value.failure.sentence, exc_info.value.failure.detail) == ("It failed", "Mute")
+    assert (exc_info.value.failure.sentence, exc_info.value.failure.detail) == (
+        "It failed",
+        "UnprintableError",
+    )

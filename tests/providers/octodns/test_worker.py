@@ -27,7 +27,7 @@ from dnslb.providers.octodns.worker_protocol import (
     ProviderClass,
     ReadZoneTask,
 )
-from dnslb.providers.octodns.zone_conversion import to_contents
+from dnslb.providers.octodns.zone_conversion import to_zone_contents
 from tests.doubles.octodns_shelf import NAME
 from tests.providers.octodns.harness import (
     API,
@@ -58,7 +58,7 @@ def rrsets_in(view: ZoneSnapshot) -> set[Any]:
 def test_read_returns_requested_names_and_total_record_count(tmp_path: Path) -> None:
     view = OctodnsHarness(tmp_path).read_snapshot(*NAMES)
     assert rrsets_in(view) == {OLD_RRSET, rrset(API, "192.0.2.9", ttl=300)}
-    assert (view.cnames, view.contents.total) == ({}, 6)
+    assert (view.cnames, view.contents.record_count) == ({}, 6)
     assert OctodnsHarness(tmp_path).read_snapshot("alias.example.org").cnames == {
         "alias.example.org": "elsewhere.example.net"
     }
@@ -78,10 +78,10 @@ def test_zone_not_confirmed_to_exist_is_an_error(tmp_path: Path, fault: str) -> 
 
 def test_zone_existence_falls_back_to_ns_records_or_zone_listing(tmp_path: Path) -> None:
     harness = OctodnsHarness(tmp_path, fault="says nothing")
-    assert harness.read_snapshot(*NAMES).contents.total == 6
+    assert harness.read_snapshot(*NAMES).contents.record_count == 6
     assert harness.calls == ["populate"]
     harness = OctodnsHarness(tmp_path, {"www": {"A": [60, ["192.0.2.1"]]}}, fault="says nothing")
-    assert harness.read_snapshot(*NAMES).contents.total == 1
+    assert harness.read_snapshot(*NAMES).contents.record_count == 1
     assert harness.calls[-1] == "list_zones"
     with pytest.raises(ProviderRefusal, match=r"cannot find the zone example\.com"):
         harness.read_snapshot(*NAMES, zone="example.com")
@@ -258,7 +258,7 @@ def test_invalid_address_is_reported_and_not_overwritten() -> None:
     invalid_record = SimpleNamespace(
         name="WWW", _type="A", ttl=60, values=["192.0.2.1", "fe80::1%eth0"]
     )
-    contents = to_contents(SimpleNamespace(records=[invalid_record]), ZONE, {WWW.name})
+    contents = to_zone_contents(SimpleNamespace(records=[invalid_record]), ZONE, {WWW.name})
     view = ZoneSnapshot(NAME, ZONE, frozenset({WWW.name}), contents)
     assert view.rrsets[WWW].values == ("192.0.2.1", "fe80::1%eth0")
     with pytest.raises(ProviderRefusal, match=r"invalid address .*; correct the record manually"):

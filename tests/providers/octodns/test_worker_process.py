@@ -69,7 +69,7 @@ async def test_settings_files_are_reread_after_a_failure(tmp_path: Path) -> None
         reads.append(None)
         return (valid_settings, [SECRET]) if len(reads) == 2 else None
 
-    provider = harness.provider(renew=reload_settings)
+    provider = harness.provider(reload_settings=reload_settings)
     with pytest.raises(ProviderError, match="missing"):
         await provider.read(ZONE, frozenset({WWW.name}))
     reading = await provider.read(ZONE, frozenset({WWW.name}))
@@ -83,7 +83,7 @@ async def fake_worker_error(
     monkeypatch: pytest.MonkeyPatch, code: str, deadline_s: float = WAIT_TIMEOUT_S
 ) -> str:
     """Run this program as the worker, and return the resulting error."""
-    monkeypatch.setattr(process, "COMMAND", (sys.executable, "-c", code))
+    monkeypatch.setattr(process, "WORKER_COMMAND", (sys.executable, "-c", code))
     worker = await Worker.start(SecretScrubber((), {}))
     try:
         with pytest.raises(ProviderError) as exc_info:
@@ -127,13 +127,15 @@ async def test_worker_that_closes_stdout_but_keeps_running_is_killed(
 async def test_failure_to_start_the_worker_is_a_temporary_error(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(process, "COMMAND", ("/nonexistent/python",))
+    monkeypatch.setattr(process, "WORKER_COMMAND", ("/nonexistent/python",))
     with pytest.raises(ProviderTemporary, match="cannot start"):
         await Worker.start(SecretScrubber((), {}))
 
 
 async def test_number_of_concurrent_workers_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(process, "COMMAND", ("sh", "-c", 'while read line; do echo "{}"; done'))
+    monkeypatch.setattr(
+        process, "WORKER_COMMAND", ("sh", "-c", 'while read line; do echo "{}"; done')
+    )
     pool = WorkerPool(ProviderClass("a.B", {}), SecretScrubber((), {}))
     jobs = [WorkerJob(pool) for _ in range(PROCESSES_MAX + 1)]
 

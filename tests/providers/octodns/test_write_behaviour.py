@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.errors import ProviderRefusal
-from dnslb.providers.octodns.class_loader import apply_implementer, load_class
+from dnslb.providers.octodns.class_loader import class_defining_apply, load_provider_class
 from dnslb.providers.octodns.write_behaviour import (
     KNOWN_CLASSES,
     WRITE_BEHAVIOURS,
@@ -80,16 +80,16 @@ def test_refusal_explains_the_risk_and_the_setting_that_accepts_it() -> None:
 def test_class_is_identified_by_the_class_that_defines_its_apply(
     name: str, writer_class: str
 ) -> None:
-    assert apply_implementer(load_class(name)) == writer_class
+    assert class_defining_apply(load_provider_class(name)) == writer_class
     assert writer_class in KNOWN_CLASSES
 
 
 def test_subclass_that_overrides_apply_is_unknown() -> None:
-    base_class = load_class("octodns_bind.Rfc2136Provider")
+    base_class = load_provider_class("octodns_bind.Rfc2136Provider")
     plain_subclass = type("Quiet", (base_class,), {})
     overriding_subclass = type("Other", (base_class,), {"_apply": lambda self, plan: None})
-    assert apply_implementer(plain_subclass) == "octodns_bind.Rfc2136Provider"
-    assert apply_implementer(overriding_subclass) not in KNOWN_CLASSES
+    assert class_defining_apply(plain_subclass) == "octodns_bind.Rfc2136Provider"
+    assert class_defining_apply(overriding_subclass) not in KNOWN_CLASSES
 
 
 def test_documentation_lists_the_reviewed_package_versions() -> None:

@@ -31,7 +31,7 @@ class ScriptedListingService(OctodnsService):
         self._responses = list(responses)
         self.count = 0
 
-    async def _list_from_worker(self) -> frozenset[str]:
+    async def _list_zones_in_worker(self) -> frozenset[str]:
         self.count += 1
         await trio.sleep(1)
         response = self._responses.pop(0) if len(self._responses) > 1 else self._responses[0]

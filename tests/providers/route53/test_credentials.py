@@ -63,7 +63,7 @@ async def test_valid_credentials_stay_in_use_if_their_refresh_fails(
     monkeypatch: pytest.MonkeyPatch,
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    monkeypatch.setattr("dnslb.providers.route53.credentials.REFRESH_S_MAX", 60.0)
+    monkeypatch.setattr("dnslb.providers.route53.credentials.REFRESH_WAIT_S_MAX", 60.0)
     await backend.provider.read(ZONE, NAMES)
     await trio.Path(script).write_text(FAILING_SCRIPT)
     assert (await backend.provider.read(ZONE, NAMES)).rrsets
@@ -75,7 +75,7 @@ async def test_valid_credentials_stay_in_use_if_their_refresh_hangs(
     backend: Route53Harness, script: Path, monkeypatch: pytest.MonkeyPatch, unblock: threading.Event
 ) -> None:
     await backend.provider.read(ZONE, NAMES)
-    monkeypatch.setattr("dnslb.providers.route53.credentials.REFRESH_S_MAX", 0.01)
+    monkeypatch.setattr("dnslb.providers.route53.credentials.REFRESH_WAIT_S_MAX", 0.01)
     hang_until(unblock, monkeypatch)
     assert (await backend.provider.read(ZONE, NAMES)).rrsets
 
@@ -155,7 +155,7 @@ async def test_web_identity_follows_a_rotated_token_and_survives_an_outage_of_st
         return Reply(200, text)
 
     monkeypatch.setattr(backend.aws, "handle", handle)
-    monkeypatch.setattr("dnslb.providers.route53.credentials.REFRESH_S_MAX", 60.0)
+    monkeypatch.setattr("dnslb.providers.route53.credentials.REFRESH_WAIT_S_MAX", 60.0)
     monkeypatch.delenv("AWS_ACCESS_KEY_ID")
     monkeypatch.setenv("AWS_ENDPOINT_URL_STS", backend.aws.url)
     monkeypatch.setenv("AWS_ROLE_ARN", "arn:aws:iam::111122223333:role/dnslb")

@@ -369,7 +369,7 @@ async def test_expiring_credentials_are_refreshed(
     command = shlex.join(["cat", str(tmp_path / "issued")])
     (tmp_path / "config").write_text(f"[profile dns]\ncredential_process = {command}\n")
     monkeypatch.setenv("AWS_CONFIG_FILE", str(tmp_path / "config"))
-    monkeypatch.setattr("dnslb.providers.route53.credentials.REFRESH_S_MAX", 60.0)
+    monkeypatch.setattr("dnslb.providers.route53.credentials.REFRESH_WAIT_S_MAX", 60.0)
     issue_credentials("first-token", (datetime.now(UTC) + timedelta(minutes=5)).isoformat())
     backend.restart(profile="dns")
     await backend.provider.read(ZONE, NAMES)

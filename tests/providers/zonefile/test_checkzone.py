@@ -15,7 +15,7 @@ from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey, ServerSerial
 from dnslb.model.election.lease import FencingToken
 from dnslb.net.clock import FakeClock
 from dnslb.providers.zonefile import checkzone as checkzone_module
-from dnslb.providers.zonefile.checkzone import ALERTS_MAX, KIND, NewZoneFileCheck
+from dnslb.providers.zonefile.checkzone import ALERT_KIND, ALERTS_MAX, NewZoneFileCheck
 from dnslb.providers.zonefile.lint import find_limit_violations, find_zone_errors
 from dnslb.providers.zonefile.named_read_access import NamedProcess
 from dnslb.providers.zonefile.provider import ZoneFileProvider
@@ -86,7 +86,7 @@ class ZoneDirectory:
         return {
             subject: alert
             for (kind, subject), alert in self.recorder.alerts.items()
-            if kind == KIND
+            if kind == ALERT_KIND
         }
 
 

@@ -73,4 +73,4 @@ def test_containerized_and_privileged_named_processes_are_ignored(tmp_path: Path
 
 
 def test_the_real_processes_can_be_read() -> None:
-    assert all(server.user >= 0 for server in running_named_processes())
+    assert all(server.uid >= 0 for server in running_named_processes())

@@ -170,7 +170,7 @@ def test_delegations_are_found_in_records_generate_and_include() -> None:
 
 def test_apex_name_servers_are_collected_including_from_included_files() -> None:
     text = SOA + " NS ( NS2.example.net. ) ; elsewhere\n$INCLUDE more\nsub NS ns4\n"
-    assert parse_zone(text, lambda name: "@ NS ns3\n").servers == (
+    assert parse_zone(text, lambda name: "@ NS ns3\n").name_servers == (
         "ns1.example.org",
         "ns2.example.net",
         "ns3.example.org",

@@ -782,7 +782,7 @@ async def wait_for_reloads(provider: ZoneFileProvider, log: Path, *, runs: int) 
 async def test_unconfirmed_reload_is_repeated_at_startup(
     file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(provider_module, "CATCH_UP_S", 0.01)
+    monkeypatch.setattr(provider_module, "CATCH_UP_INTERVAL_S", 0.01)
     log, state_file = tmp_path / "runs", tmp_path / "versions"
 
     def make_provider(command: str | None) -> ZoneFileProvider:
@@ -797,7 +797,7 @@ async def test_unconfirmed_reload_is_repeated_at_startup(
     await wait_for_reloads(make_provider(second_command), log, runs=3)
     provider = make_provider(None)
     await provider.read(ZONE, NAMES)
-    provider.use_reload_command(first_command)
+    provider.set_reload_command(first_command)
     await wait_for_reloads(provider, log, runs=4)
     assert logged_runs(log) == [ZONE] * 4
 
@@ -805,7 +805,7 @@ async def test_unconfirmed_reload_is_repeated_at_startup(
 async def test_startup_reload_runs_once_if_the_command_covers_all_zones(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(provider_module, "CATCH_UP_S", 0.01)
+    monkeypatch.setattr(provider_module, "CATCH_UP_INTERVAL_S", 0.01)
     log, zones = tmp_path / "runs", [f"z{i}.example" for i in range(9)]
     for zone in zones:
         (tmp_path / f"{zone}.zone").write_text(TEXT)

@@ -19,7 +19,7 @@ from dnslb.net.clock import FakeClock
 from dnslb.net.http.client import ClientResponse
 from dnslb.sources.etcd import source
 from dnslb.sources.etcd.apis import EtcdV2, EtcdV3
-from dnslb.sources.etcd.client import NO_LOGIN, EtcdHttp, EtcdResponseTooLarge, Login
+from dnslb.sources.etcd.client import NO_LOGIN, Credentials, EtcdHttp, EtcdResponseTooLarge
 from dnslb.sources.etcd.codec import KeyReading, KeyVersion
 from dnslb.sources.etcd.source import OMITTED_KIND, EtcdMonitorList
 from tests.sources.etcd.sample_data import OWN_MONITORS, REAUTHENTICATION_ERRORS, monitor_list
@@ -297,7 +297,7 @@ class AuthenticatedStore:
 @pytest.mark.parametrize("sentence", REAUTHENTICATION_ERRORS)
 async def test_client_logs_in_again_when_token_is_rejected(sentence: str) -> None:
     etcd = AuthenticatedStore(sentence)
-    api = EtcdV3(as_http(etcd.http), Login("dnslb", lambda: "geheim-1"))
+    api = EtcdV3(as_http(etcd.http), Credentials("dnslb", lambda: "geheim-1"))
     for token in ("first", "after a change of users", "", "login needed again"):
         etcd.token = token
         assert (await api.read(URL, "ams")).version == KeyVersion("ams", None, 0)
@@ -313,9 +313,9 @@ async def test_monitor_list_above_etcd_size_limit_is_not_sent(
     etcd_list = EtcdMonitorList(FakeClock(), alerts, "warning")
     await etcd_list.set_desired(OWN_MONITORS)
     http = ScriptedEtcdHttp(lambda method, path, content: v2_value("another"))
-    etcd_list.connect(EtcdV2(as_http(http), NO_LOGIN), URL)
+    etcd_list.set_connection(EtcdV2(as_http(http), NO_LOGIN), URL)
     assert await etcd_list.prepare(OWN_MONITORS) is not None
-    monkeypatch.setattr(source, "LIST_BYTES_MAX", 10)
+    monkeypatch.setattr(source, "MONITOR_LIST_BYTES_MAX", 10)
     with pytest.raises(SourceError, match="exceeds etcd's size limit of 10 bytes"):
         await etcd_list.prepare(OWN_MONITORS)
 

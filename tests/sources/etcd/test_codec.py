@@ -18,16 +18,16 @@ from dnslb.sources.etcd.codec import (
     KeyVersion,
     is_same_list,
     parse_stored_report,
+    parse_v2_reading,
+    parse_v3_reading,
+    parse_v3_token,
+    parse_v3_watch_message,
     split_time,
     v2_is_supported,
-    v2_reading,
-    v3_compare_and_put,
-    v3_reading,
     v3_refusal,
     v3_revision,
-    v3_token,
+    v3_txn_body,
     v3_watch_body,
-    v3_watch_message,
 )
 from tests.sources.etcd.sample_data import REAUTHENTICATION_ERRORS
 
@@ -55,22 +55,24 @@ class TestV2:
         response = v2_response(
             {"action": "get", "node": {"key": "/a", "value": "x", "modifiedIndex": 4}}
         )
-        assert v2_reading(response, "a") == KeyReading(KeyVersion("a", b"x", 4), 9, "c")
+        assert parse_v2_reading(response, "a") == KeyReading(KeyVersion("a", b"x", 4), 9, "c")
 
     def test_v2_missing_key_decodes_as_absent(self) -> None:
         response = v2_response({"errorCode": 100, "message": "Key not found", "index": 9}, 404)
-        assert v2_reading(response, "a") == KeyReading(KeyVersion("a", None, 0), 9, "c")
+        assert parse_v2_reading(response, "a") == KeyReading(KeyVersion("a", None, 0), 9, "c")
 
     @pytest.mark.parametrize("action", ["delete", "expire", "compareAndDelete"])
     def test_v2_deleted_or_expired_key_decodes_as_absent(self, action: str) -> None:
         node = {"key": "/a", "modifiedIndex": 5}
-        assert v2_reading(v2_response({"action": action, "node": node}), "a").version == KeyVersion(
-            "a", None, 5
-        )
+        assert parse_v2_reading(
+            v2_response({"action": action, "node": node}), "a"
+        ).version == KeyVersion("a", None, 5)
 
     def test_v2_directory_decodes_as_empty_value(self) -> None:
         node = {"key": "/a", "dir": True, "modifiedIndex": 5}
-        assert v2_reading(v2_response({"action": "get", "node": node}), "a").version.value == b""
+        assert (
+            parse_v2_reading(v2_response({"action": "get", "node": node}), "a").version.value == b""
+        )
 
     @pytest.mark.parametrize(
         ("code", "status", "kind"),
@@ -86,7 +88,9 @@ class TestV2:
         self, code: int, status: int, kind: type[SourceError]
     ) -> None:
         with pytest.raises(kind, match="that is why"):
-            v2_reading(v2_response({"errorCode": code, "message": "that is why"}, status), "a")
+            parse_v2_reading(
+                v2_response({"errorCode": code, "message": "that is why"}, status), "a"
+            )
 
     @pytest.mark.parametrize(
         "response",
@@ -108,7 +112,7 @@ class TestV2:
     )
     def test_malformed_v2_response_raises_error(self, response: ClientResponse) -> None:
         with pytest.raises(SourceError):
-            v2_reading(response, "a")
+            parse_v2_reading(response, "a")
 
     def test_v2_support_is_detected_from_response(self) -> None:
         assert v2_is_supported(v2_response({"errorCode": 110}, 401))
@@ -124,14 +128,17 @@ class TestV3:
     def test_v3_value_is_decoded(self) -> None:
         kv = {"key": b64("a"), "mod_revision": "4", "value": b64("x"), "version": "1"}
         response = v3_response(header=HEADER, kvs=[kv], count="1")
-        assert v3_reading(response, "a") == KeyReading(KeyVersion("a", b"x", 4), 9, "77")
+        assert parse_v3_reading(response, "a") == KeyReading(KeyVersion("a", b"x", 4), 9, "77")
 
     def test_v3_omitted_value_decodes_as_empty(self) -> None:
         kv = {"key": b64("a"), "mod_revision": "4"}
-        assert v3_reading(v3_response(header=HEADER, kvs=[kv], count="1"), "a").version.value == b""
+        assert (
+            parse_v3_reading(v3_response(header=HEADER, kvs=[kv], count="1"), "a").version.value
+            == b""
+        )
 
     def test_v3_missing_key_decodes_as_absent(self) -> None:
-        assert v3_reading(v3_response(header=HEADER), "a") == KeyReading(
+        assert parse_v3_reading(v3_response(header=HEADER), "a") == KeyReading(
             KeyVersion("a", None, 0), 9, "77"
         )
 
@@ -157,14 +164,14 @@ class TestV3:
     )
     def test_malformed_v3_response_raises_error(self, response: ClientResponse) -> None:
         with pytest.raises(SourceError):
-            v3_reading(response, "a")
+            parse_v3_reading(response, "a")
 
     def test_write_is_conditional_on_replaced_revision(self) -> None:
         for old_version, revision in (
             (KeyVersion("a", b"x", 4), "4"),
             (KeyVersion("a", None, 7), "0"),
         ):
-            (compare,) = json.loads(v3_compare_and_put(old_version, b"y"))["compare"]
+            (compare,) = json.loads(v3_txn_body(old_version, b"y"))["compare"]
             assert compare["mod_revision"] == revision
         assert v3_revision(v3_response(header=HEADER, succeeded=True)) == 9
         with pytest.raises(CompareFailed):
@@ -182,7 +189,7 @@ class TestV3:
             {"type": "DELETE", "kv": {"key": b64("b"), "mod_revision": "9"}},
         ]
         line = json.dumps({"result": {"header": HEADER, "events": events}}).encode()
-        assert v3_watch_message(line).versions() == [
+        assert parse_v3_watch_message(line).versions() == [
             KeyVersion("a", b"x", 8),
             KeyVersion("b", None, 9),
         ]
@@ -203,22 +210,22 @@ class TestV3:
     )
     def test_terminated_watch_raises_error(self, line: object, kind: type[SourceError]) -> None:
         with pytest.raises(kind):
-            v3_watch_message(json.dumps(line).encode())
+            parse_v3_watch_message(json.dumps(line).encode())
 
     @pytest.mark.parametrize("sentence", REAUTHENTICATION_ERRORS)
     def test_watch_cancelled_for_authentication_is_marked_unauthorized(self, sentence: str) -> None:
         reason = f"rpc error: code = InvalidArgument desc = {sentence}"
         line = {"result": {"header": HEADER, "canceled": True, "cancel_reason": reason}}
         with pytest.raises(EtcdRefused, match=sentence) as exc_info:
-            v3_watch_message(json.dumps(line).encode())
-        assert exc_info.value.unauthorized
+            parse_v3_watch_message(json.dumps(line).encode())
+        assert exc_info.value.is_unauthorized
 
     def test_token_invalid_as_header_value_is_rejected(self) -> None:
-        assert v3_token(v3_response(token="abc.7")) == "abc.7"
-        assert v3_token(v3_response(412, error=AUTH_DISABLED_ERROR, code=9)) == ""
+        assert parse_v3_token(v3_response(token="abc.7")) == "abc.7"
+        assert parse_v3_token(v3_response(412, error=AUTH_DISABLED_ERROR, code=9)) == ""
         for token in ("a\r\nX: y", "ä", "x" * 5000):
             with pytest.raises(SourceError):
-                v3_token(v3_response(token=token))
+                parse_v3_token(v3_response(token=token))
 
 
 JSON_VALUES = st.recursive(
@@ -237,12 +244,16 @@ JSON_VALUES = st.recursive(
 
 @given(JSON_VALUES, st.sampled_from([200, 201, 204, 301, 401, 404, 500, 503]))
 def test_only_genuine_etcd_response_decodes_as_missing_key(body: Any, status: int) -> None:
-    for decode, headers in ((v2_reading, V2_HEADERS), (v2_reading, {}), (v3_reading, {})):
+    for decode, headers in (
+        (parse_v2_reading, V2_HEADERS),
+        (parse_v2_reading, {}),
+        (parse_v3_reading, {}),
+    ):
         try:
             reading = decode(ClientResponse(status, headers, json.dumps(body).encode()), "a")
         except SourceError:
             continue
-        if reading.version.value is None and decode is v2_reading:
+        if reading.version.value is None and decode is parse_v2_reading:
             assert headers
             assert status == 404
             assert body["errorCode"] == 100
@@ -254,9 +265,9 @@ def test_only_genuine_etcd_response_decodes_as_missing_key(body: Any, status: in
 
 def test_value_stored_by_healthd_is_decoded() -> None:
     report = parse_stored_report(b'{"Status":[{"IP":"a"}],"Time":1700000000}')
-    assert report.statuses == b'[{"IP":"a"}]'
+    assert report.statuses_json == b'[{"IP":"a"}]'
     assert report.sent_wall == 1_700_000_000
-    assert parse_stored_report(b'{"Status":null,"Time":5,"More":1}').statuses == b"[]"
+    assert parse_stored_report(b'{"Status":null,"Time":5,"More":1}').statuses_json == b"[]"
     for value in (b"", b"[]", b'{"Time":5}', b'{"Status":[]}', b'{"Status":[],"Time":"5"}'):
         with pytest.raises(SourceError):
             parse_stored_report(value)
@@ -294,7 +305,7 @@ def test_unchanged_value_shortcut_agrees_with_full_parse(
     other_prefix, time = split_time(other_value)
     if other_prefix == prefix and time is not None:
         other_report = parse_stored_report(other_value)
-        assert (other_report.sent_wall, other_report.statuses) == (time, report.statuses)
+        assert (other_report.sent_wall, other_report.statuses_json) == (time, report.statuses_json)
     if then == b',"Time":1700000000}':
         assert time == 1_700_000_000
 

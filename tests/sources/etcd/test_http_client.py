@@ -84,7 +84,7 @@ async def test_environment_proxy_is_not_used(
 async def test_oversized_response_is_aborted(
     http: EtcdHttp, serve: Serve, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(client, "ANSWER_BYTES_MAX", 100_000)
+    monkeypatch.setattr(client, "BODY_BYTES_MAX", 100_000)
     server = await serve(b"HTTP/1.1 200 OK\r\nX-Etcd-Index: 9\r\n\r\n" + b" " * 1_000_000)
     with pytest.raises(EtcdResponseTooLarge, match="the response exceeds 100000 bytes") as exc_info:
         await http.call(server.url, "GET", "/v2/keys/ams")

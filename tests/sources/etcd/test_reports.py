@@ -226,7 +226,7 @@ class SourceHarness:
             alerts=self.alerts,
             jitter=lambda: 0.0,
         )
-        self.source._v2 = store  # type: ignore[assignment]
+        self.source._v2_api = store  # type: ignore[assignment]
 
     async def run(self, act: Callable[[], Awaitable[None]], seconds: float = 100.0) -> None:
         async def deliver(report: Report) -> None:

@@ -16,7 +16,7 @@ from dnslb.model.votes.health import Report
 from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.prober import Prober
-from dnslb.sources.prober.result import SUCCESS, CheckResult, RunningCheck
+from dnslb.sources.prober.result import PASS_RESULT, CheckResult, RunningCheck
 from dnslb.sources.prober.scheduling.probe import Check
 
 REFUSED = CheckResult(False, decode_reason("connection refused"))
@@ -55,7 +55,7 @@ class ProberHarness:
         prober = Prober(
             "fra-1",
             clock=FakeClock(),
-            open_checks=lambda nursery, _, wake: FakeChecks(self, nursery, wake),
+            open_backend=lambda nursery, _, wake: FakeChecks(self, nursery, wake),
             concurrency=1000,
             **options,  # type: ignore[arg-type]
         )
@@ -107,7 +107,7 @@ class FakeChecks:
         self, key: Check, monitor: Monitor, names: Collection[str] = ()
     ) -> RunningCheck | CheckResult:
         self._harness.check_starts.append((trio.current_time(), monitor))
-        result = self._harness.results.get(monitor, SUCCESS)
+        result = self._harness.results.get(monitor, PASS_RESULT)
         if result is not None and self._harness.duration_s == 0:
             return result
         handle = FakeRunningCheck(self._harness)

@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
-from dnslb.sources.prober.result import SUCCESS, CheckResult
+from dnslb.sources.prober.result import PASS_RESULT, CheckResult
 from dnslb.sources.prober.scheduling.probe import Check
 from dnslb.sources.prober.scheduling.schedule import Schedule
 
@@ -100,7 +100,7 @@ class ScheduleSim:
 
     def _next_event_at(self) -> float:
         completion_at = self._completions[0][0] if self._completions else float("inf")
-        return min(self.schedule.next_at(), completion_at)
+        return min(self.schedule.next_due_at(), completion_at)
 
     def _record_report(self) -> None:
         if self.schedule.report.is_due:
@@ -111,4 +111,4 @@ class ScheduleSim:
 
 
 def always_up(monitor: Monitor, now: float) -> tuple[CheckResult, float]:
-    return SUCCESS, 0.01
+    return PASS_RESULT, 0.01

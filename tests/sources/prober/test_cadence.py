@@ -19,26 +19,26 @@ def test_phases_are_evenly_spread_for_any_count(count: int) -> None:
 def test_scheduled_times_do_not_drift() -> None:
     cadence = Cadence(0.7, 0.1)
     for i in range(100_000):
-        assert cadence.next_at == 0.7 + i * 0.1
-        cadence.advance(cadence.next_at)
+        assert cadence.next_slot_at == 0.7 + i * 0.1
+        cadence.advance(cadence.next_slot_at)
 
 
 def test_late_start_does_not_delay_later_runs() -> None:
     cadence = Cadence(10.0, 1.0)
     assert cadence.advance(10.9) == 0
-    assert cadence.next_at == 11.0
+    assert cadence.next_slot_at == 11.0
 
 
 def test_missed_runs_are_skipped_and_counted() -> None:
     cadence = Cadence(10.0, 1.0)
     assert cadence.advance(13.5) == 3
-    assert cadence.next_at == 14.0
+    assert cadence.next_slot_at == 14.0
 
 
 def test_early_call_does_not_consume_next_run() -> None:
     cadence = Cadence(10.0, 1.0)
     assert cadence.advance(9.999) == 0
-    assert cadence.next_at == 10.0
+    assert cadence.next_slot_at == 10.0
 
 
 @given(
@@ -53,8 +53,8 @@ def test_next_run_is_always_in_the_future_and_within_one_interval(
     slots_used = 0
     for wait in waits:
         now += wait
-        due_at = cadence.next_at
+        due_at = cadence.next_slot_at
         skipped = cadence.advance(now)
         slots_used += skipped + (due_at <= now)
-        assert now < cadence.next_at <= now + interval * (1 + 1e-9) or due_at > now
-        assert cadence.next_at == origin + slots_used * interval
+        assert now < cadence.next_slot_at <= now + interval * (1 + 1e-9) or due_at > now
+        assert cadence.next_slot_at == origin + slots_used * interval

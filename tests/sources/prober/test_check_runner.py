@@ -19,8 +19,8 @@ from dnslb.sources.prober.check_runner import CheckRunner
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import (
-    ALWAYS_HEALTHY,
-    SUCCESS,
+    ALWAYS_HEALTHY_RESULT,
+    PASS_RESULT,
     CheckResult,
     RunningCheck,
     failed,
@@ -110,7 +110,7 @@ async def test_passing_http_check_is_repeated_once_while_its_connection_is_kept(
             while not results:
                 await checker.wait()
                 results = checker.collect()
-        assert results == [("a", SUCCESS), ("a", None)]
+        assert results == [("a", PASS_RESULT), ("a", None)]
         assert checker.collect() == []
 
 
@@ -166,8 +166,8 @@ async def wait_for_wake(checker: CheckRunner[str], waker: Waker) -> None:
 
 async def test_protocol_none_passes_immediately() -> None:
     async with open_runner() as (checker, _):
-        assert checker.start("a", monitor("none", 80)) == ALWAYS_HEALTHY
-    assert outcome(ALWAYS_HEALTHY) == (True, "unknown")
+        assert checker.start("a", monitor("none", 80)) == ALWAYS_HEALTHY_RESULT
+    assert outcome(ALWAYS_HEALTHY_RESULT) == (True, "unknown")
 
 
 async def test_cancelled_tcp_check_yields_no_result() -> None:

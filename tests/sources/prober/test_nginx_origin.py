@@ -16,7 +16,7 @@ from dnslb.advice.check_failures import describe_detection_failure, detection_fa
 from dnslb.cli.check.endpoints import check_endpoints_once
 from dnslb.cli.check.http_diagnosis import accepted_response
 from dnslb.model.balancers.auto_checks import (
-    PAGE,
+    OK_RANGES,
     detection_result,
 )
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
@@ -123,11 +123,11 @@ async def test_check_notes_what_responds_in_place_of_the_application(
 ) -> None:
     monitor = replace(site.monitor("web", path), expect=(200, 404))
     summary = await check_endpoints_once(balancer(monitor))
-    assert (summary.failures, [note for _, note, _ in summary.origins]) == ((), notes)
+    assert (summary.failures, [note for _, note, _ in summary.origin_findings]) == ((), notes)
 
 
 async def test_check_looks_at_a_404_that_auto_detection_accepts(site: Site) -> None:
-    monitor = replace(site.monitor("web", "/missing"), expect=PAGE)
+    monitor = replace(site.monitor("web", "/missing"), expect=OK_RANGES)
     context = CheckContext(http.TrustStore())
     response = await accepted_response(monitor, await http.check(monitor), context)
     assert response is not None
@@ -141,7 +141,7 @@ async def test_cached_page_is_reported_as_stale_once_the_application_fails(site:
         (site.directory / "down/cached").touch()
         report = await reports.wait_for(lambda report: report.origins == {0: "stale"})
     assert not report.reasons
-    ((_, _, sentence),) = (await check_endpoints_once(balancer(monitor))).origins
+    ((_, _, sentence),) = (await check_endpoints_once(balancer(monitor))).origin_findings
     assert "is a stale copy from a cache" in sentence
 
 
@@ -172,7 +172,7 @@ async def test_failure_names_its_cause_and_the_fix(
     async with run_prober(monitor) as (_, reports):
         report = await reports.wait_for(lambda report: advice in str(report.reasons.get(0)))
     assert str(report.reasons[0]) == failure.sentence
-    async with run_prober(replace(monitor, expect=PAGE)) as (_, reports):
+    async with run_prober(replace(monitor, expect=OK_RANGES)) as (_, reports):
         report = await reports.wait_for(
             lambda report: any(r.cause for r in report.reasons.values())
         )

@@ -6,7 +6,7 @@ from typing import get_args
 
 import pytest
 
-from dnslb.advice.response_origin import PassingCheck, unreached_applications
+from dnslb.advice.response_origin import PassingCheck, checks_not_reaching_app
 from dnslb.compat.reasons import decode_reason, encode_reason
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Cause, Reason
@@ -39,9 +39,11 @@ MONITORS = MonitorList((MONITOR,), (0,))
 def test_note_follows_the_recent_signs(signs: list[OriginSign], note: str | None) -> None:
     tracker = OriginTracker()
     for now, sign in enumerate(signs):
-        notes_before = tracker.notes(MONITORS)
-        assert tracker.record(MONITOR, sign, now) == (tracker.notes(MONITORS) != notes_before)
-    assert tracker.notes(MONITORS).get(0) == note
+        notes_before = tracker.origins_by_index(MONITORS)
+        assert tracker.record(MONITOR, sign, now) == (
+            tracker.origins_by_index(MONITORS) != notes_before
+        )
+    assert tracker.origins_by_index(MONITORS).get(0) == note
 
 
 def test_page_that_stays_a_file_for_a_day_counts_as_a_static_site() -> None:
@@ -51,7 +53,7 @@ def test_page_that_stays_a_file_for_a_day_counts_as_a_static_site() -> None:
     assert not tracker.record(MONITOR, "file", 99.0 + STATIC_FILE_ALERT_S)
     for later_s in (100.0, 110.0):
         tracker.record(MONITOR, "file", later_s + STATIC_FILE_ALERT_S)
-        assert tracker.notes(MONITORS) == {0: "file"}
+        assert tracker.origins_by_index(MONITORS) == {0: "file"}
 
 
 def test_responses_are_sampled_only_while_their_sign_is_stable() -> None:
@@ -66,12 +68,14 @@ def test_responses_are_sampled_only_while_their_sign_is_stable() -> None:
 def test_removed_monitor_is_forgotten() -> None:
     tracker = OriginTracker()
     tracker.record(MONITOR, "cache", 0.0)
-    assert tracker.notes(MonitorList()) == tracker.notes(MONITORS) == {}
+    assert tracker.origins_by_index(MonitorList()) == tracker.origins_by_index(MONITORS) == {}
 
 
 def test_note_is_dropped_if_another_check_of_the_address_shows_no_sign() -> None:
     checks = [PassingCheck(address, MONITOR, "cache") for address in ("192.0.2.1", "192.0.2.2")]
-    assert unreached_applications([*checks, PassingCheck("192.0.2.1", MONITOR, None)]) == checks[1:]
+    assert (
+        checks_not_reaching_app([*checks, PassingCheck("192.0.2.1", MONITOR, None)]) == checks[1:]
+    )
 
 
 def test_agent_sends_its_notes_and_unknown_ones_are_ignored() -> None:

@@ -17,7 +17,7 @@ from dnslb.net.clock import FakeClock
 from dnslb.sources.prober.check_runner import CheckRunner
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.prober import KEEP_ALIVE_S, REPORT_RATE, Prober
-from dnslb.sources.prober.result import SUCCESS, CheckResult, RunningCheck, not_checked
+from dnslb.sources.prober.result import PASS_RESULT, CheckResult, RunningCheck, not_checked
 from dnslb.sources.prober.scheduling.probe import Check
 from dnslb.sources.prober.scheduling.report import EARLY_REPORT_BURST, EARLY_VOTES_RATE
 from dnslb.sources.prober.scheduling.schedule import RECHECK_BURST, RECHECK_RATE
@@ -103,7 +103,7 @@ async def test_changed_vote_or_first_failure_triggers_report(autojump_clock: Moc
         harness.reports.clear()
         harness.results[monitor] = REFUSED
         await trio.sleep(0.55)  # one failure, its first follow-up
-        harness.results[monitor] = SUCCESS
+        harness.results[monitor] = PASS_RESULT
         await trio.sleep(5)
         (early_report,) = harness.reports
         assert (early_report.votes, reason_texts(early_report.reasons)) == (
@@ -153,13 +153,13 @@ async def test_failure_seen_by_other_agent_triggers_immediate_recheck(
         assert len(harness.check_starts) < 10, "it knows by itself"
 
 
-@pytest.mark.parametrize(("vote", "result"), [(UP, REFUSED), (DOWN, SUCCESS)])
+@pytest.mark.parametrize(("vote", "result"), [(UP, REFUSED), (DOWN, PASS_RESULT)])
 async def test_requested_recheck_returns_when_new_checks_have_decided(
     vote: int, result: CheckResult, autojump_clock: MockClock
 ) -> None:
     monitor = tcp_monitor(1, interval_s=60)
     harness = ProberHarness(monitor)
-    harness.results[monitor] = SUCCESS if vote == UP else REFUSED
+    harness.results[monitor] = PASS_RESULT if vote == UP else REFUSED
     async with harness.run_prober() as prober:
         await trio.sleep(590)
         assert harness.last_report.votes == bytes([vote])
@@ -243,7 +243,7 @@ async def test_reported_stall_discards_checks_in_flight(autojump_clock: MockCloc
     async with harness.run_prober() as prober:
         await trio.sleep(20.5)
         assert harness.last_report.complete
-        assert prober.in_flight == 1
+        assert prober.in_flight_count == 1
         harness.reports.clear()
         harness.results[monitor] = REFUSED
         prober.discard_in_flight()
@@ -267,8 +267,8 @@ async def test_unreported_stall_is_detected(mock_clock: MockClock) -> None:
         await trio.sleep(5.5)
         harness.results[monitor] = NO_RESPONSE
         await trio.sleep(1.0)
-        assert prober.in_flight == 1
-        harness.results[monitor] = SUCCESS
+        assert prober.in_flight_count == 1
+        harness.results[monitor] = PASS_RESULT
         mock_clock.jump(60.0)
         await trio.sleep(0.5)
         assert prober.counts.discarded == 1
@@ -285,7 +285,7 @@ async def test_a_stall_within_a_long_time_out_is_noticed(mock_clock: MockClock) 
     harness.results[monitor] = NO_RESPONSE
     async with harness.run_prober() as prober:
         await trio.sleep(2)
-        assert (prober.in_flight, prober.counts.discarded) == (1, 0)
+        assert (prober.in_flight_count, prober.counts.discarded) == (1, 0)
         mock_clock.jump(3.0)
         await trio.sleep(0.01)
         assert prober.counts.discarded == 1
@@ -312,7 +312,7 @@ async def test_a_stall_while_checks_are_started_is_noticed(mock_clock: MockClock
         "fra-1",
         clock=FakeClock(),
         concurrency=1000,
-        open_checks=lambda nursery, _, wake: StallingChecks(harness, nursery, wake),
+        open_backend=lambda nursery, _, wake: StallingChecks(harness, nursery, wake),
     )
     async with trio.open_nursery() as nursery:
         nursery.start_soon(prober.run, harness.deliver, harness.monitors)
@@ -320,7 +320,7 @@ async def test_a_stall_while_checks_are_started_is_noticed(mock_clock: MockClock
         harness.results[hung_monitor] = NO_RESPONSE
         await trio.sleep(2.5)
         assert stalls
-        assert (prober.in_flight, prober.counts.timed_out) == (1, 0)
+        assert (prober.in_flight_count, prober.counts.timed_out) == (1, 0)
         nursery.cancel_scope.cancel()
 
 
@@ -330,7 +330,7 @@ async def test_votes_become_unknown_without_recent_check(autojump_clock: MockClo
         "fra-1",
         clock=FakeClock(),
         concurrency=1,
-        open_checks=lambda nursery, _, wake: FakeChecks(harness, nursery, wake),
+        open_backend=lambda nursery, _, wake: FakeChecks(harness, nursery, wake),
     )
     async with trio.open_nursery() as nursery:
         nursery.start_soon(prober.run, harness.deliver, harness.monitors)
@@ -353,7 +353,7 @@ async def test_certificates_are_read_when_https_is_in_the_list(
         await trio.lowlevel.checkpoint()
         prepare_calls.append(len(harness.check_starts))
 
-    monkeypatch.setattr(TrustStore, "prepare", prepare)
+    monkeypatch.setattr(TrustStore, "reload_cas", prepare)
     harness = ProberHarness(tcp_monitor(1), Monitor("http", "192.0.2.1", 80))
     async with harness.run_prober():
         await trio.sleep(1)
@@ -394,7 +394,7 @@ async def test_failure_and_recovery_are_detected_on_real_sockets() -> None:
                 Monitor("tcp", "127.0.0.1", timeout_port, interval_s=0.1, timeout_s=0.1),
                 Monitor("none", "127.0.0.1", timeout_port),
             )
-            prober = Prober("fra-1", open_checks=open_runner)
+            prober = Prober("fra-1", open_backend=open_runner)
             nursery.start_soon(prober.run, harness.deliver, harness.monitors)
             await wait_votes(harness, [UP, UP, DOWN, DOWN, UP])
             assert reason_texts(harness.last_report.reasons) == {

@@ -33,13 +33,13 @@ server {{
 
 def active_pacer() -> RequestPacer:
     pacer = RequestPacer()
-    pacer.note_failure(MONITOR, RATE_LIMITED, 0.0)
+    pacer.record_failure(MONITOR, RATE_LIMITED, 0.0)
     return pacer
 
 
 def test_only_a_server_that_may_have_a_limit_is_paced() -> None:
     pacer, other_monitor = active_pacer(), Monitor("http", "192.0.2.2", 80)
-    pacer.note_failure(other_monitor, Reason("status", status=502), 0.0)
+    pacer.record_failure(other_monitor, Reason("status", status=502), 0.0)
     assert [pacer.reserve_slot(other_monitor, 0.0) for _ in range(2)] == [0, 0]
     assert [pacer.reserve_slot(MONITOR, 5.0) for _ in range(2)] == [0, REQUEST_GAP_S]
 
@@ -51,7 +51,7 @@ def test_no_request_waits_longer_than_a_second() -> None:
 
 def test_refused_connection_is_confirmed_without_a_wait() -> None:
     pacer = active_pacer()
-    pacer.note_failure(MONITOR, Reason("refused"), 0.01)
+    pacer.record_failure(MONITOR, Reason("refused"), 0.01)
     assert pacer.reserve_slot(MONITOR, 0.06) == 0
 
 

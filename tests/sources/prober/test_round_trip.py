@@ -7,7 +7,7 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.model.checks.monitor import Monitor
-from dnslb.sources.prober.result import SUCCESS, CheckResult, not_checked
+from dnslb.sources.prober.result import PASS_RESULT, CheckResult, not_checked
 from dnslb.sources.prober.scheduling.schedule import Schedule
 from tests.sources.prober.prober_harness import REFUSED, ProberHarness, tcp_monitor
 from tests.sources.prober.schedule_sim import ScheduleSim, always_up, monitor_list
@@ -16,7 +16,7 @@ from tests.sources.prober.schedule_sim import ScheduleSim, always_up, monitor_li
 def test_round_trip_is_that_of_last_response_and_none_after_timeout() -> None:
     slow_monitor, refused_monitor, hung_monitor = tcp_monitor(1), tcp_monitor(2), tcp_monitor(3)
     results: dict[Monitor, tuple[CheckResult, float] | None] = {
-        slow_monitor: (SUCCESS, 0.3),
+        slow_monitor: (PASS_RESULT, 0.3),
         refused_monitor: (REFUSED, 0.02),
         hung_monitor: None,
     }
@@ -27,7 +27,7 @@ def test_round_trip_is_that_of_last_response_and_none_after_timeout() -> None:
     assert probes[slow_monitor].round_trip_s == pytest.approx(0.3)
     assert probes[refused_monitor].round_trip_s == pytest.approx(0.02)
     assert probes[hung_monitor].round_trip_s is None
-    results[slow_monitor] = (SUCCESS, 0.1)
+    results[slow_monitor] = (PASS_RESULT, 0.1)
     results[refused_monitor] = None
     sim.run_until(10.0)
     assert probes[slow_monitor].round_trip_s == pytest.approx(0.1)
@@ -35,7 +35,7 @@ def test_round_trip_is_that_of_last_response_and_none_after_timeout() -> None:
 
 
 def test_instant_result_or_local_error_has_no_round_trip() -> None:
-    results = {tcp_monitor(1): (SUCCESS, 0.0), tcp_monitor(2): (not_checked("no memory"), 0.01)}
+    results = {tcp_monitor(1): (PASS_RESULT, 0.0), tcp_monitor(2): (not_checked("no memory"), 0.01)}
     sim = ScheduleSim(monitor_list(*results), lambda monitor, at: results[monitor])
     sim.run_until(3.0)
     assert sim.schedule.report.is_complete

@@ -10,12 +10,12 @@ from collections import Counter
 import pytest
 
 from dnslb.compat.reasons import decode_reason
-from dnslb.model.balancers.auto_checks import PAGE
+from dnslb.model.balancers.auto_checks import OK_RANGES
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
-from dnslb.sources.prober.result import RETRY_RESULT, SUCCESS, CheckResult, failed, not_checked
+from dnslb.sources.prober.result import PASS_RESULT, RETRY_RESULT, CheckResult, failed, not_checked
 from dnslb.sources.prober.scheduling.cadence import GRID_STEP_S
 from dnslb.sources.prober.scheduling.counts import LatenessDetector, ProberCounts
 from dnslb.sources.prober.scheduling.limits import HANDSHAKES_MAX
@@ -143,7 +143,7 @@ def test_a_hanging_endpoint_delays_no_other() -> None:
     monitors = [tcp_monitor(n, timeout_s=5.0) for n in range(1, 21)]
     hung_monitor = monitors[3]
     sim = ScheduleSim(
-        monitor_list(*monitors), lambda m, at: None if m is hung_monitor else (SUCCESS, 0.01)
+        monitor_list(*monitors), lambda m, at: None if m is hung_monitor else (PASS_RESULT, 0.01)
     )
     sim.run_until(30.0)
     for monitor in monitors:
@@ -165,7 +165,7 @@ def test_a_refusing_endpoint_is_down_in_time(interval_s: float, phase: float) ->
     failed_at = 60.0 + phase * interval_s
     monitor = tcp_monitor(1, interval_s=interval_s)
     sim = ScheduleSim(
-        monitor_list(monitor), lambda m, at: (SUCCESS if at < failed_at else REFUSED, 0.001)
+        monitor_list(monitor), lambda m, at: (PASS_RESULT if at < failed_at else REFUSED, 0.001)
     )
     sim.run_until(200.0)
     assert sim.reports[-1][1] == bytes([DOWN])
@@ -178,7 +178,7 @@ def test_unresponsive_endpoint_is_down_in_time(timeout_s: float, phase: float) -
     failed_at = 60.0 + phase
     monitor = tcp_monitor(1, timeout_s=timeout_s)
     sim = ScheduleSim(
-        monitor_list(monitor), lambda m, at: (SUCCESS, 0.001) if at < failed_at else None
+        monitor_list(monitor), lambda m, at: (PASS_RESULT, 0.001) if at < failed_at else None
     )
     sim.run_until(100.0)
     assert sim.reports[-1][1] == bytes([DOWN])
@@ -195,10 +195,10 @@ def test_server_that_pauses_for_application_reload_stays_up(
 
     def respond(monitor: Monitor, now: float) -> tuple[CheckResult, float]:
         if now < began_at or now >= ends_at:
-            return SUCCESS, 0.001
+            return PASS_RESULT, 0.001
         if reset_first and len(sim.start_times[monitor]) == count + 1:
             return REFUSED, 0.001
-        return SUCCESS, ends_at - now
+        return PASS_RESULT, ends_at - now
 
     sim = ScheduleSim(monitor_list(tcp_monitor(1)), respond, connects=True)
     sim.run_until(began_at)
@@ -217,7 +217,7 @@ def test_a_server_that_takes_connections_and_hangs_is_down_in_time(
     monitor = tcp_monitor(1, timeout_s=timeout_s)
     sim = ScheduleSim(
         monitor_list(monitor),
-        lambda m, at: (SUCCESS, 0.001) if at < failed_at else None,
+        lambda m, at: (PASS_RESULT, 0.001) if at < failed_at else None,
         connects=True,
     )
     sim.run_until(100.0)
@@ -229,7 +229,7 @@ def test_a_server_that_takes_connections_and_hangs_is_down_in_time(
 def test_server_that_always_responds_too_late_is_down() -> None:
     sim = ScheduleSim(
         monitor_list(tcp_monitor(1)),
-        lambda m, at: (SUCCESS, 0.001 if at < 60.0 else 1.2),
+        lambda m, at: (PASS_RESULT, 0.001 if at < 60.0 else 1.2),
         connects=True,
     )
     sim.run_until(64.0)
@@ -243,10 +243,10 @@ def test_retried_check_is_repeated_soon_and_not_counted_as_failure(
 ) -> None:
     def respond(monitor: Monitor, now: float) -> tuple[CheckResult, float]:
         if now < 60.0:
-            return SUCCESS, 0.001
+            return PASS_RESULT, 0.001
         if len(sim.start_times[monitor]) == count + 1:
             return RETRY_RESULT, 0.001
-        return (REFUSED if is_down else SUCCESS), 0.001
+        return (REFUSED if is_down else PASS_RESULT), 0.001
 
     monitor = tcp_monitor(1, interval_s=30.0)
     sim = ScheduleSim(monitor_list(monitor), respond)
@@ -261,7 +261,9 @@ def test_retried_check_is_repeated_soon_and_not_counted_as_failure(
 
 
 def test_report_is_due_on_vote_change_and_round_completion() -> None:
-    sim = ScheduleSim(monitor_list(tcp_monitor(1), tcp_monitor(2)), lambda m, at: (SUCCESS, 0.25))
+    sim = ScheduleSim(
+        monitor_list(tcp_monitor(1), tcp_monitor(2)), lambda m, at: (PASS_RESULT, 0.25)
+    )
     sim.run_until(10.0)
     assert [(votes, complete) for _, votes, complete in sim.reports] == [
         (bytes([UNKNOWN, UNKNOWN]), False),
@@ -371,7 +373,7 @@ def test_a_failed_https_check_is_repeated_before_others() -> None:
     monitors = [Monitor("https", f"192.0.2.{n}", 443) for n in range(1, 101)]
     down_monitor = monitors[50]
     sim = ScheduleSim(
-        monitor_list(*monitors), lambda m, at: (REFUSED if m is down_monitor else SUCCESS, 0.01)
+        monitor_list(*monitors), lambda m, at: (REFUSED if m is down_monitor else PASS_RESULT, 0.01)
     )
     sim.run_until(0.5)
     sim.schedule.concurrency.backlog = HANDSHAKES_MAX - 1
@@ -392,7 +394,7 @@ def test_starts_come_in_bounded_batches() -> None:
     sim = ScheduleSim(monitor_list(*monitors), no_response)
     sim.now = 5.0
     sizes = []
-    while sim.schedule.next_at() <= sim.now:
+    while sim.schedule.next_due_at() <= sim.now:
         _, due_checks = sim.schedule.process_due(sim.now)
         for check in due_checks:
             check.handle = FakeRunningCheck()
@@ -412,7 +414,7 @@ def test_checks_skipped_for_slow_endpoint_are_not_counted_as_missed() -> None:
 def test_missed_checks_are_reported_only_if_sustained() -> None:
     lateness = LatenessDetector()
     warnings = [
-        lateness.evaluate(ProberCounts(started=started, missed=missed))
+        lateness.lateness_warning(ProberCounts(started=started, missed=missed))
         for started, missed in [
             (0, 0),
             (300, 100),
@@ -445,10 +447,10 @@ def test_monitor_kept_in_new_list_keeps_vote_and_schedule() -> None:
 def test_running_check_of_removed_monitor_is_cancelled() -> None:
     sim = ScheduleSim(monitor_list(tcp_monitor(1), tcp_monitor(2)), no_response)
     sim.run_until(0.1)
-    assert sim.schedule.concurrency.in_flight == 1
+    assert sim.schedule.concurrency.in_flight_count == 1
     handles = sim.schedule.set_monitors(monitor_list(tcp_monitor(2)), sim.now)
     assert len(handles) == 1
-    assert sim.schedule.concurrency.in_flight == 0
+    assert sim.schedule.concurrency.in_flight_count == 0
     sim.run_until(9.0)
     assert len(sim.start_times[tcp_monitor(1)]) == 1
 
@@ -482,7 +484,7 @@ def test_an_empty_list_is_complete_and_never_due() -> None:
     schedule.set_monitors(MonitorList(), 0.0)
     assert schedule.report.is_complete
     assert schedule.report.is_due
-    assert schedule.next_at() == float("inf")
+    assert schedule.next_due_at() == float("inf")
 
 
 def test_protocol_none_is_always_up_and_never_checked() -> None:
@@ -501,7 +503,7 @@ def test_round_without_real_checks_is_complete_immediately() -> None:
     sim = ScheduleSim(monitor_list(Monitor("none", "192.0.2.1", 80)), always_up)
     assert sim.reports == [(0.0, bytes([UP]), True)]
     sim.schedule.discard_in_flight(5.0)
-    assert sim.schedule.next_at() == float("inf")
+    assert sim.schedule.next_due_at() == float("inf")
     assert sim.schedule.report.is_due
     assert sim.is_complete()
 
@@ -511,7 +513,7 @@ def test_checks_discarded_by_stall_are_rerun_and_round_restarts() -> None:
     hangs_until = 10.0
     sim = ScheduleSim(
         monitor_list(tcp_monitor(1), slow_monitor),
-        lambda m, at: None if m == tcp_monitor(1) and at < hangs_until else (SUCCESS, 0.01),
+        lambda m, at: None if m == tcp_monitor(1) and at < hangs_until else (PASS_RESULT, 0.01),
     )
     sim.run_until(9.5)
     assert sim.schedule.report.votes == bytes([DOWN, UP])
@@ -545,7 +547,7 @@ def test_local_processing_delay_does_not_count_toward_timeout() -> None:
 def test_hung_server_is_down_after_one_timeout_although_its_check_was_delayed_locally() -> None:
     """Every TLS handshake is delayed a little, because it waits for its turn on the CPU."""
     monitor = tcp_monitor(1, interval_s=10.0, timeout_s=10.0)
-    sim = ScheduleSim(monitor_list(monitor), lambda _, at: None if at > 5 else (SUCCESS, 0.01))
+    sim = ScheduleSim(monitor_list(monitor), lambda _, at: None if at > 5 else (PASS_RESULT, 0.01))
     while sim.start_times.get(monitor, [0.0])[-1] <= 5:
         sim.run_until(sim.now + 0.01)
     hung_at = sim.now
@@ -572,9 +574,9 @@ def test_check_discarded_by_stall_does_not_change_vote() -> None:
     sim = ScheduleSim(monitor_list(tcp_monitor(1, fall=1)), always_up)
     sim.run_until(4.5)
     sim.schedule.process_due(5.0)
-    assert sim.schedule.concurrency.in_flight == 1
+    assert sim.schedule.concurrency.in_flight_count == 1
     sim.schedule.discard_in_flight(8.0)
-    assert sim.schedule.concurrency.in_flight == 0
+    assert sim.schedule.concurrency.in_flight_count == 0
     assert sim.schedule.report.votes == bytes([UP])
 
 
@@ -605,9 +607,9 @@ def test_rescheduled_timers_use_bounded_memory() -> None:
     schedule.set_monitors(monitor_list(tcp_monitor(1, interval_s=3600.0, fall=100)), 0.0)
     now = 0.0
     for _ in range(20_000):
-        now = max(now, schedule.next_at())
+        now = max(now, schedule.next_due_at())
         for check in schedule.process_due(now)[1]:
-            result = SUCCESS if schedule.counts.started % 2 else REFUSED
+            result = PASS_RESULT if schedule.counts.started % 2 else REFUSED
             schedule.record_result(check, result, now)
         schedule.discard_in_flight(now)
         now += 0.3
@@ -626,7 +628,7 @@ def test_recheck_runs_immediately_or_after_running_check() -> None:
     )
     sim = ScheduleSim(
         monitor_list(slow_monitor, hung_monitor),
-        lambda m, at: (SUCCESS, 0.01 if m is slow_monitor else 4.0),
+        lambda m, at: (PASS_RESULT, 0.01 if m is slow_monitor else 4.0),
     )
     sim.run_until(1.0)
     for monitor in (slow_monitor, hung_monitor, tcp_monitor(3)):
@@ -662,7 +664,7 @@ def test_failed_recheck_triggers_rechecks_of_same_address() -> None:
     other_host = tcp_monitor(2, interval_s=100.0)
     is_up = True
     sim = ScheduleSim(
-        monitor_list(*names, other_host), lambda m, at: (SUCCESS if is_up else REFUSED, 0.001)
+        monitor_list(*names, other_host), lambda m, at: (PASS_RESULT if is_up else REFUSED, 0.001)
     )
     sim.run_until(5.0)
     probe = sim.schedule.probes[names[0]]
@@ -684,7 +686,7 @@ def test_refused_connection_triggers_rechecks_of_same_address() -> None:
     closed_at = 22.0
     sim = ScheduleSim(
         monitor_list(*names, other_host),
-        lambda m, at: (REFUSED if m is not other_host and at >= closed_at else SUCCESS, 0.001),
+        lambda m, at: (REFUSED if m is not other_host and at >= closed_at else PASS_RESULT, 0.001),
     )
     sim.run_until(closed_at)
     starts_before = sim.start_times[other_host].copy()
@@ -701,7 +703,7 @@ def test_recheck_hint_does_not_count_as_failure(hint: str) -> None:
     """Rule 4.11: two checks must still fail."""
     monitor = tcp_monitor(1, interval_s=100.0)
     sim = ScheduleSim(
-        monitor_list(monitor), lambda m, at: (REFUSED if 5.0 <= at < 5.01 else SUCCESS, 0.001)
+        monitor_list(monitor), lambda m, at: (REFUSED if 5.0 <= at < 5.01 else PASS_RESULT, 0.001)
     )
     sim.run_until(5.0)
     if hint == "another agent":
@@ -722,7 +724,7 @@ def test_brief_interruption_causes_no_down_vote(outage_s: float) -> None:
         sim = ScheduleSim(
             monitor_list(monitor),
             lambda m, at, began_at=began_at: (
-                REFUSED if began_at <= at < began_at + outage_s else SUCCESS,
+                REFUSED if began_at <= at < began_at + outage_s else PASS_RESULT,
                 0.0005,
             ),
         )
@@ -738,7 +740,7 @@ def failing_sim(responder: Responder, *, fall: int = 2) -> ScheduleSim:
     """Simulate an endpoint that responds in 10 ms for 10.5 s, and then with ``responder``."""
     return ScheduleSim(
         monitor_list(tcp_monitor(1, fall=fall)),
-        lambda m, at: (SUCCESS, 0.01) if at < 10.5 else responder(m, at),
+        lambda m, at: (PASS_RESULT, 0.01) if at < 10.5 else responder(m, at),
     )
 
 
@@ -753,7 +755,7 @@ def test_healthy_host_that_stops_responding_gets_two_overlapping_checks(fall: in
     starts = [start for start in sim.start_times[tcp_monitor(1, fall=fall)] if start > 10.5]
     assert down_at - starts[0] <= {1: 1.01, 2: 1.07, 3: 2.2}[fall]
     assert down_at >= starts[fall - 1] + 1.0, "each check has its whole time-out"
-    assert sim.schedule.concurrency.in_flight == 2, (
+    assert sim.schedule.concurrency.in_flight_count == 2, (
         "the next check begins before the last has ended"
     )
 
@@ -779,7 +781,7 @@ def test_early_reports_of_lost_packets_decrease_with_monitor_count(
 
     def respond(monitor: Monitor, now: float) -> tuple[CheckResult, float]:
         if now < lost_at.get(monitor, math.inf):
-            return SUCCESS, 0.001
+            return PASS_RESULT, 0.001
         del lost_at[monitor]
         return REFUSED, 0.001
 
@@ -794,13 +796,13 @@ def test_early_reports_of_lost_packets_decrease_with_monitor_count(
 
 def test_one_lost_response_is_not_a_failure() -> None:
     results = iter([None])
-    sim = failing_sim(lambda m, at: next(results, (SUCCESS, 0.01)))
+    sim = failing_sim(lambda m, at: next(results, (PASS_RESULT, 0.01)))
     sim.run_until(30.5)
     counts = sim.schedule.counts
     assert (counts.failed, counts.timed_out) == (0, 0)
     assert sim.schedule.report.votes == bytes([UP])
     assert sim.schedule.report.reasons == {}
-    assert sim.schedule.concurrency.in_flight == 0
+    assert sim.schedule.concurrency.in_flight_count == 0
 
 
 def test_a_second_check_that_is_refused_ends_the_first() -> None:
@@ -808,7 +810,7 @@ def test_a_second_check_that_is_refused_ends_the_first() -> None:
     sim = failing_sim(lambda m, at: next(results, (REFUSED, 0.01)))
     sim.run_until(11.5)
     assert sim.schedule.report.votes == bytes([DOWN])
-    assert sim.schedule.concurrency.in_flight == 0
+    assert sim.schedule.concurrency.in_flight_count == 0
 
 
 @pytest.mark.timeout(10)
@@ -823,7 +825,7 @@ def test_scheduler_step_just_before_timeout_terminates() -> None:
 
 
 def test_consistently_slow_endpoint_gets_no_overlapping_checks() -> None:
-    sim = ScheduleSim(monitor_list(tcp_monitor(1)), lambda m, at: (SUCCESS, 0.4))
+    sim = ScheduleSim(monitor_list(tcp_monitor(1)), lambda m, at: (PASS_RESULT, 0.4))
     sim.run_until(30.5)
     assert sim.schedule.counts.started <= 32
 
@@ -835,7 +837,9 @@ def test_every_check_that_began_is_ended_or_cancelled(seed: int) -> None:
     monitors = [tcp_monitor(n, fall=rng.randint(1, 3)) for n in range(1, 30)]
 
     def respond(monitor: Monitor, now: float) -> tuple[CheckResult, float] | None:
-        result = rng.choice((SUCCESS, SUCCESS, SUCCESS, REFUSED, not_checked("no port left")))
+        result = rng.choice(
+            (PASS_RESULT, PASS_RESULT, PASS_RESULT, REFUSED, not_checked("no port left"))
+        )
         return None if rng.random() < 0.2 else (result, rng.choice((0.0, 0.001, 0.07, 0.5)))
 
     sim = ScheduleSim(monitor_list(*monitors), respond, concurrency=20)
@@ -849,14 +853,14 @@ def test_every_check_that_began_is_ended_or_cancelled(seed: int) -> None:
     sim._start = record_start  # type: ignore[method-assign]
     for second in range(1, 30):
         sim.run_until(float(second))
-        assert 0 <= sim.schedule.concurrency.in_flight <= 20
+        assert 0 <= sim.schedule.concurrency.in_flight_count <= 20
         if second % 7 == 0:
             for handle in sim.schedule.discard_in_flight(sim.now):
                 handle.cancel()
     for handle in sim.schedule.set_monitors(monitor_list(), sim.now):
         handle.cancel()
     sim.step()
-    assert sim.schedule.concurrency.in_flight == 0
+    assert sim.schedule.concurrency.in_flight_count == 0
     pending_ids = {id(handle) for *_, handle in sim._completions}
     assert all(handle.cancelled for handle in handles if id(handle) in pending_ids)
 
@@ -871,7 +875,7 @@ def measure_recovery(outage_s: float, protocol: str = "tcp", **options: float) -
     failure = failed("connection refused") if protocol == "exec" else REFUSED
 
     def respond(_: Monitor, now: float) -> tuple[CheckResult, float]:
-        return (failure if int(now) in outage else SUCCESS, 0.001)
+        return (failure if int(now) in outage else PASS_RESULT, 0.001)
 
     sim = ScheduleSim(monitor_list(monitor), respond)
     sim.run_until(100.0 + outage_s + 100.0)
@@ -917,14 +921,14 @@ def test_recovery_of_unresponsive_host_is_detected_quickly() -> None:
             recovers_at = 130.0 + tenth / 10
 
             def respond(_: Monitor, at: float, recovers_at: float = recovers_at) -> TimedResult:
-                return None if 100.0 <= at < recovers_at else (SUCCESS, 0.001)
+                return None if 100.0 <= at < recovers_at else (PASS_RESULT, 0.001)
 
             monitor = tcp_monitor(1, interval_s=interval_s)
             sim = ScheduleSim(monitor_list(monitor), respond)
             sim.run_until(199.5)
             up_at, votes, _ = sim.reports[-1]
             assert votes == bytes([UP])
-            assert sim.schedule.concurrency.in_flight == 0
+            assert sim.schedule.concurrency.in_flight_count == 0
             waits.append(up_at - recovers_at)
     assert max(waits) < 0.6
     assert sum(waits) / len(waits) < 0.35
@@ -933,14 +937,18 @@ def test_recovery_of_unresponsive_host_is_detected_quickly() -> None:
 @pytest.mark.parametrize("back_at", [130.0, 130.25, 130.5, 130.75])
 def test_recovery_of_many_unresponsive_hosts_is_detected_quickly(back_at: float) -> None:
     monitors = monitor_list(*map(tcp_monitor, range(1, 21)))
-    sim = ScheduleSim(monitors, lambda m, at: None if 100.0 <= at < back_at else (SUCCESS, 0.001))
+    sim = ScheduleSim(
+        monitors, lambda m, at: None if 100.0 <= at < back_at else (PASS_RESULT, 0.001)
+    )
     sim.run_until(back_at + 0.6)
     assert sim.schedule.report.votes == bytes([UP]) * 20
 
 
 def test_recovery_polling_of_unresponsive_hosts_is_capped_at_100_per_second() -> None:
     monitors = [tcp_monitor(n, interval_s=10.0) for n in range(1, 1001)]
-    sim = ScheduleSim(monitor_list(*monitors), lambda m, at: (SUCCESS, 0.001) if at < 20 else None)
+    sim = ScheduleSim(
+        monitor_list(*monitors), lambda m, at: (PASS_RESULT, 0.001) if at < 20 else None
+    )
     sim.run_until(60.0)
     starts = Counter(
         int(start) for times in sim.start_times.values() for start in times if start >= 35.0
@@ -954,7 +962,7 @@ def test_hanging_server_and_exec_check_get_no_overlapping_checks() -> None:
     for monitor, connects in ((tcp_monitor(1), True), (command, False)):
         sim = ScheduleSim(
             monitor_list(monitor),
-            lambda m, at: (SUCCESS, 0.001) if at < 20 else None,
+            lambda m, at: (PASS_RESULT, 0.001) if at < 20 else None,
             connects=connects,
         )
         sim.run_until(60.0)
@@ -970,7 +978,7 @@ def test_server_recovers_although_its_rate_limit_refuses_the_follow_up_check(sta
         if 15 < now < 25 or now < passed_at + 1:
             return CheckResult(False, Reason("status", status=status)), 0.001
         passed_at = now
-        return SUCCESS, 0.001
+        return PASS_RESULT, 0.001
 
     monitor = Monitor("http", "192.0.2.1", 80, interval_s=10)
     sim = ScheduleSim(MonitorList((monitor,), (0,)), respond, connects=True)
@@ -996,7 +1004,9 @@ def test_greeting_time_applies_only_once_connected(connects: bool, down_at: floa
 
 def test_server_that_greets_after_the_timeout_stays_up() -> None:
     monitor = Monitor("tcp", "192.0.2.1", 25, service="smtp", greeting_s=10)
-    sim = ScheduleSim(monitor_list(monitor), lambda _, at: (SUCCESS, 6.0 * (at > 5)), connects=True)
+    sim = ScheduleSim(
+        monitor_list(monitor), lambda _, at: (PASS_RESULT, 6.0 * (at > 5)), connects=True
+    )
     sim.run_until(60)
     assert (sim.schedule.report.votes, sim.schedule.counts.failed) == (bytes([UP]), 0)
 
@@ -1009,26 +1019,26 @@ def test_wrong_response_is_reported_instead_of_the_timeout() -> None:
     assert reason_texts(sim.schedule.report.reasons) == {0: "wrong"}
 
 
-PAGE_MONITOR = Monitor("http", "192.0.2.1", 80, interval_s=10, timeout_s=10, expect=PAGE)
+PAGE_MONITOR = Monitor("http", "192.0.2.1", 80, interval_s=10, timeout_s=10, expect=OK_RANGES)
 BAD_GATEWAY = CheckResult(False, Reason("status", status=502))
 
 
 @pytest.mark.parametrize("recovers_at", [60.0, 62.3, 65.1, 68.8])
 def test_page_is_checked_at_once_when_its_host_is_reachable_again(recovers_at: float) -> None:
     def respond(_: Monitor, now: float) -> TimedResult:
-        return None if 15 < now < recovers_at else (SUCCESS, 0.01)
+        return None if 15 < now < recovers_at else (PASS_RESULT, 0.01)
 
     sim = ScheduleSim(monitor_list(PAGE_MONITOR, tcp_monitor(1)), respond)
     sim.run_until(80.1)
     assert first_vote_at(sim, 0, DOWN, 0) < recovers_at
     assert first_vote_at(sim, 0, UP, recovers_at) < recovers_at + 1
-    assert sim.schedule.concurrency.in_flight == 0
+    assert sim.schedule.concurrency.in_flight_count == 0
 
 
 @pytest.mark.parametrize("recovers_at", [22.0, 24.5, 61.0])
 def test_failed_page_is_noticed_to_recover_within_a_second(recovers_at: float) -> None:
     def respond(_: Monitor, now: float) -> TimedResult:
-        return BAD_GATEWAY if 15 < now < recovers_at else SUCCESS, 0.01
+        return BAD_GATEWAY if 15 < now < recovers_at else PASS_RESULT, 0.01
 
     sim = ScheduleSim(monitor_list(PAGE_MONITOR), respond, connects=True)
     sim.run_until(80)
@@ -1039,7 +1049,7 @@ def test_failed_page_is_noticed_to_recover_within_a_second(recovers_at: float) -
 def test_page_that_stays_down_returns_to_its_interval() -> None:
     sim = ScheduleSim(
         monitor_list(PAGE_MONITOR),
-        lambda _, at: (BAD_GATEWAY if at > 15 else SUCCESS, 0.01),
+        lambda _, at: (BAD_GATEWAY if at > 15 else PASS_RESULT, 0.01),
         connects=True,
     )
     sim.run_until(800)
@@ -1049,7 +1059,7 @@ def test_page_that_stays_down_returns_to_its_interval() -> None:
 def test_page_that_never_passed_waits_for_its_port_check_instead_of_being_retried() -> None:
     sim = ScheduleSim(
         monitor_list(PAGE_MONITOR, tcp_monitor(1)),
-        lambda _, at: (REFUSED if at < 35 else SUCCESS, 0.01),
+        lambda _, at: (REFUSED if at < 35 else PASS_RESULT, 0.01),
     )
     sim.run_until(40)
     assert len([start for start in sim.start_times[PAGE_MONITOR] if 5 < start < 35]) == 3

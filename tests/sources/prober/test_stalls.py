@@ -23,7 +23,7 @@ from dnslb.model.votes.health import DOWN, LONG_STALL_S, STALL_THRESHOLD_S, Repo
 from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.prober import Prober
-from dnslb.sources.prober.result import SUCCESS, CheckResult, RunningCheck
+from dnslb.sources.prober.result import PASS_RESULT, CheckResult, RunningCheck
 from dnslb.sources.prober.scheduling.probe import Check
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
@@ -95,7 +95,7 @@ class Endpoints:
         handle = FakeRunningCheck()
         is_down = self._site.has_failed and monitor.host in FAILING_IPS
         if not (is_down and monitor.host == HUNG_IP):
-            result = REFUSED if is_down else SUCCESS
+            result = REFUSED if is_down else PASS_RESULT
             self._nursery.start_soon(self._finish_check, key, handle, result)
         return handle
 
@@ -150,7 +150,7 @@ class Site:
             "a1",
             clock=self._clock,
             concurrency=100,
-            open_checks=lambda nursery, _, wake: Endpoints(nursery, wake, self),
+            open_backend=lambda nursery, _, wake: Endpoints(nursery, wake, self),
         )
 
     async def run(self) -> None:

@@ -8,16 +8,16 @@ import pytest
 
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
-from dnslb.sources.prober.result import SUCCESS, failed, not_checked
+from dnslb.sources.prober.result import PASS_RESULT, failed, not_checked
 from dnslb.sources.prober.scheduling.vote import FAILING_STATES, Vote
 
-RESULTS = {"+": SUCCESS, "-": failed("bad response"), "?": not_checked("no memory")}
+RESULTS = {"+": PASS_RESULT, "-": failed("bad response"), "?": not_checked("no memory")}
 
 
 def votes_after_each(results: str, rise: int, fall: int) -> Iterator[Vote]:
     vote = Vote(Monitor("tcp", "192.0.2.1", 80, rise=rise, fall=fall), 0.0)
     for now, result in enumerate(results):
-        vote.record(RESULTS[result], now, now)
+        vote.record_result(RESULTS[result], now, now)
         yield vote
 
 

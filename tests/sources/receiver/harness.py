@@ -56,8 +56,8 @@ class ReceiverHarness:
         self.receiver = HealthdReceiver(
             host="127.0.0.1",
             port=0,
-            files=self.server_files,
-            agents=lambda: self.agents,
+            tls_files=self.server_files,
+            get_agents=lambda: self.agents,
             clock=self.clock,
             alerts=self.alerts,
             limits=limits,

@@ -181,7 +181,7 @@ def test_the_interval_is_for_legacy_lists_alone() -> None:
 
 def test_unsupported_entry_does_not_affect_other_entries() -> None:
     agent_list = parse_monitors(b'["grpc://10.0.0.9:1","tcp://10.0.0.2:443"]', is_rich=False)
-    assert agent_list.entries == (None, 0)
+    assert agent_list.monitor_indexes == (None, 0)
     (problem,) = agent_list.problems
     assert problem.startswith(
         "monitor 1 is not checked: invalid endpoint 'grpc://10.0.0.9:1': unknown protocol 'grpc'"
@@ -219,7 +219,7 @@ def test_arbitrary_bytes_yield_list_or_printable_error(body: bytes, is_rich: boo
     sentence = ""
     try:
         agent_list = parse_monitors(body, is_rich=is_rich)
-        assert agent_list.entries.count(None) == len(agent_list.problems)
+        assert agent_list.monitor_indexes.count(None) == len(agent_list.problems)
     except SourceError as error:
         sentence = str(error)
     assert sentence.isprintable()

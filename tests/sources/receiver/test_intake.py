@@ -59,7 +59,7 @@ class IntakeHarness:
         return Post(json.dumps(statuses).encode(), False, self.clock.now())
 
     async def submit(self, nursery: trio.Nursery, post: Post) -> None:
-        await self.handler.add(post, lambda: self.wire_list, nursery)
+        await self.handler.handle_post(post, lambda: self.wire_list, nursery)
 
 
 @pytest.fixture

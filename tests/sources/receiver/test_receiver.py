@@ -318,8 +318,8 @@ async def test_port_in_use_raises_listen_error(server: ReceiverHarness, tmp_path
     second_receiver = HealthdReceiver(
         host="127.0.0.1",
         port=server.receiver.port,
-        files=server.server_files,
-        agents=set,
+        tls_files=server.server_files,
+        get_agents=set,
         clock=server.clock,
         alerts=server.alerts,
     )

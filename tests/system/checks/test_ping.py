@@ -12,7 +12,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks import ping
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.web.http import TrustStore
-from dnslb.sources.prober.result import SUCCESS, CheckResult, timed_out
+from dnslb.sources.prober.result import PASS_RESULT, CheckResult, timed_out
 from tests.system.faults.network import MakeNetwork, Network, network
 
 __all__ = ["network"]
@@ -40,7 +40,7 @@ def check(hosts: Network, url: str, clock: MockClock | None = None) -> CheckResu
 
 @pytest.mark.parametrize("url", ["ping://10.0.2.2", "ping://[::1]"])
 def test_host_that_replies_is_healthy(hosts: Network, url: str) -> None:
-    assert check(hosts, url) == SUCCESS
+    assert check(hosts, url) == PASS_RESULT
 
 
 def test_unreachable_host_times_out(hosts: Network) -> None:
@@ -66,7 +66,7 @@ def test_lost_packet_is_repeated_within_the_timeout(hosts: Network) -> None:
     hosts.partition(ROUTE)
     with hosts.hosts["agent"].inside():
         trio.run(drop_first_ping, clock=clock)
-    assert results == [SUCCESS]
+    assert results == [PASS_RESULT]
 
 
 @pytest.mark.parametrize("url", ["ping://10.0.2.2", "ping://[::1]"])

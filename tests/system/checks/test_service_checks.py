@@ -11,12 +11,12 @@ import trio
 
 from dnslb.model.checks.http_options import SourcedValue
 from dnslb.model.checks.monitor import Monitor
-from dnslb.model.checks.service_protocols import SMTP_GREETING_S, Role, service_for_scheme
+from dnslb.model.checks.service_protocols import SMTP_GREETING_TIMEOUT_S, Role, service_for_scheme
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.service_base import ServerStates
 from dnslb.sources.prober.checks.services import mysql
 from dnslb.sources.prober.checks.web.http import TrustStore
-from dnslb.sources.prober.result import REFUSED, SUCCESS, CheckResult
+from dnslb.sources.prober.result import PASS_RESULT, REFUSED, CheckResult
 from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
 from tests.system.servers.service_servers import Server, running_server
@@ -53,7 +53,7 @@ class Checker:
         monitor = Monitor.from_url(
             url, service=service, timeout_s=min(timeout_s, 60), proxy_protocol=self.proxy_protocol
         )
-        return await check_once(monitor, CheckContext(TrustStore(), servers=self.states))
+        return await check_once(monitor, CheckContext(TrustStore(), server_states=self.states))
 
     async def wait_for(self, expected: CheckResult) -> None:
         with trio.fail_after(WAIT_TIMEOUT_S):
@@ -73,31 +73,31 @@ async def settled_log(server: Server) -> list[str]:
 @pytest.mark.parametrize("scheme", LOG_LINES_PER_CHECK)
 async def test_check_follows_the_state_of_the_server(scheme: str) -> None:
     with running_server(scheme) as server, closing(Checker(scheme, server)) as checker:
-        await checker.wait_for(SUCCESS)
+        await checker.wait_for(PASS_RESULT)
         line_count = len(await settled_log(server))
-        assert [await checker.check() for _ in range(CHECKS)] == [SUCCESS] * CHECKS
+        assert [await checker.check() for _ in range(CHECKS)] == [PASS_RESULT] * CHECKS
         new_lines = (await settled_log(server))[line_count:]
         assert len(new_lines) == CHECKS * LOG_LINES_PER_CHECK[scheme], new_lines[:6]
 
         server.freeze()
         assert (await checker.check(0.5)).reason.kind == "timeout"
         server.send_signal(signal.SIGCONT)
-        await checker.wait_for(SUCCESS)
+        await checker.wait_for(PASS_RESULT)
 
         server.stop()
         await checker.wait_for(CheckResult(False, REFUSED))
         server.start()
-        await checker.wait_for(SUCCESS)
+        await checker.wait_for(PASS_RESULT)
 
 
 @pytest.mark.parametrize("scheme", ["smtp", "imap", "mysql", "http"])
 async def test_server_accepts_both_versions_of_the_proxy_header(scheme: str) -> None:
     with running_server(f"proxied-{scheme}") as server, closing(Checker(scheme, server)) as checker:
         checker.proxy_protocol = "v1"
-        await checker.wait_for(SUCCESS)
+        await checker.wait_for(PASS_RESULT)
         for checker.proxy_protocol in ("v1", "v2"):
             line_count = len(await settled_log(server))
-            assert [await checker.check() for _ in range(CHECKS)] == [SUCCESS] * CHECKS
+            assert [await checker.check() for _ in range(CHECKS)] == [PASS_RESULT] * CHECKS
             new_lines = (await settled_log(server))[line_count:]
             assert len(new_lines) == CHECKS * LOG_LINES_PER_CHECK.get(scheme, 0), new_lines[:6]
 
@@ -117,13 +117,13 @@ async def test_role_check_follows_a_redis_failover() -> None:
         return (await check_once(monitor, CheckContext(TrustStore()))).healthy
 
     with running_server("redis") as server, closing(Checker("redis", server)) as checker:
-        await checker.wait_for(SUCCESS)
+        await checker.wait_for(PASS_RESULT)
         assert (await has("primary"), await has("replica")) == (True, False)
         await redis_cli(server, "replicaof", "127.0.0.1", str(server.port))
         await redis_cli(server, "config", "set", "requirepass", "pw")
         assert (await has("primary"), await has("replica")) == (False, False)  # not synchronized
         assert await has("replica", "wrong") is None
-        assert await checker.check() == SUCCESS
+        assert await checker.check() == PASS_RESULT
 
 
 async def redis_cli(server: Server, *args: str) -> None:
@@ -154,10 +154,10 @@ async def test_replica_is_healthy_once_synchronized_and_while_it_serves_reads() 
         await wait_message(monitor, "success")
         primary.stop()
         await redis_cli(server, "config", "set", "requirepass", "other")
-        assert await check_once(monitor, CheckContext(TrustStore())) == SUCCESS
+        assert await check_once(monitor, CheckContext(TrustStore())) == PASS_RESULT
         await redis_cli(server, "-a", "other", "config", "set", "replica-serve-stale-data", "no")
         assert (await wait_message(replace(monitor, role=None), "MASTERDOWN")).healthy is False
-        assert await check_once(base, CheckContext(TrustStore())) == SUCCESS  # NOAUTH hides it
+        assert await check_once(base, CheckContext(TrustStore())) == PASS_RESULT  # NOAUTH hides it
 
 
 async def test_pooler_that_reports_a_failed_database_is_down() -> None:
@@ -170,7 +170,7 @@ async def test_postscreen_passes_with_any_timeout_and_sees_no_early_command() ->
     with running_server("postscreen") as server:
         monitor = Monitor("tcp", "127.0.0.1", server.port, service="smtp")
         await wait_message(monitor, "success")
-        await wait_message(replace(monitor, greeting_s=SMTP_GREETING_S), "success")
+        await wait_message(replace(monitor, greeting_s=SMTP_GREETING_TIMEOUT_S), "success")
         log = "\n".join(await settled_log(server))
     assert "PASS NEW" in log
     assert "PREGREET" not in log
@@ -178,12 +178,12 @@ async def test_postscreen_passes_with_any_timeout_and_sees_no_early_command() ->
 
 async def test_hung_mariadb_finds_no_aborted_handshakes_when_it_resumes() -> None:
     with running_server("mysql") as server, closing(Checker("mysql", server)) as checker:
-        await checker.wait_for(SUCCESS)
+        await checker.wait_for(PASS_RESULT)
         log_before = await settled_log(server)
         server.send_signal(signal.SIGSTOP)
         assert not any([(await checker.check(0.05)).healthy for _ in range(CHECKS)])
         server.send_signal(signal.SIGCONT)
-        await checker.wait_for(SUCCESS)
+        await checker.wait_for(PASS_RESULT)
         assert await settled_log(server) == log_before
 
 

@@ -263,7 +263,14 @@ def test_a_foreign_zone_and_a_dry_run_get_no_canary(check: Check) -> None:
 
 
 @pytest.mark.parametrize(
-    "step", ["_acquire_fencing_token", "_create", "_publish", "_withdraw", "_test_fencing"]
+    "step",
+    [
+        "_acquire_fencing_token",
+        "_create_canary",
+        "_test_publish",
+        "_test_withdrawal",
+        "_test_fencing",
+    ],
 )
 def test_an_interrupted_canary_is_removed(
     check: Check, monkeypatch: pytest.MonkeyPatch, step: str
@@ -340,7 +347,7 @@ def test_failed_canary_cleanup_reports_the_leftover_records(
     async def fail(canary: CanaryTest) -> float:
         raise ProviderTemporary("the disk is full")
 
-    monkeypatch.setattr(CanaryTest, "_delete", fail)
+    monkeypatch.setattr(CanaryTest, "_delete_canary", fail)
     monkeypatch.setattr(canary, "CLEANUP_S_MAX", 0.5)
     code, report = check.run_json("--canary", CANARY)
     assert (code, report["canary"]["left"]) == (1, CANARY)
@@ -413,7 +420,7 @@ def test_server_that_keeps_the_withdrawn_address_is_an_error_unless_its_serial_l
     check = Check(BindSetup(tmp_path, named), tmp_path, capsys)
     (tmp_path / "copy").mkdir()
     replica = BindSetup(tmp_path / "copy", named)
-    replica.set_values(CANARY, canary.ADDRESS, canary.WITHDRAWN, ttl=1)
+    replica.set_values(CANARY, canary.ADDRESS, canary.REMOVED_IP, ttl=1)
     for i in range(more_changes):
         replica.set_values(f"other{i}.{ZONE}", "198.51.100.1")
     servers = [f"127.0.0.1:{setup.named.port}" for setup in (check.dns_setup, replica)]

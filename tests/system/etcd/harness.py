@@ -21,7 +21,7 @@ from dnslb.net.clock import Clock
 from dnslb.net.tls import TlsFiles
 from dnslb.net.watchable import Watchable
 from dnslb.sources.etcd import source
-from dnslb.sources.etcd.client import EtcdHttp, Login
+from dnslb.sources.etcd.client import Credentials, EtcdHttp
 from dnslb.sources.etcd.source import EtcdSource
 from tests.patience import WAIT_TIMEOUT_S
 
@@ -116,7 +116,7 @@ async def reader(
         agents=agents,
         clock=clock,
         alerts=alerts,
-        login=Login(user, secret.reveal, secret_file_of(secret)),
+        login=Credentials(user, secret.reveal, secret_file_of(secret)),
         jitter=lambda: 0.0,
     )
     harness = EtcdSourceHarness(source, agents, Watchable(monitors), alerts)

@@ -191,7 +191,7 @@ async def test_user_and_password_authentication_works(etcd: StartEtcd, api: str)
         await harness.put_list()
         assert store.get("monitors") == OWN_LIST
         failures = harness.source.counters["failures"]
-        harness.source._v3._token = "expired.7"
+        harness.source._v3_api._token = "expired.7"
         assert await harness.source.prepare(MONITORS) is None
         assert harness.source.counters["failures"] == failures
         # What a restart forgets are the tokens.

@@ -94,14 +94,14 @@ async def test_keys_are_reread_after_v3_history_compaction(
         for _ in range(3):
             store.report("ams", {A: True, B: False})
         server.compact(server.put_v3("other", "x"))
-        read = harness.source._v3.read
+        read = harness.source._v3_api.read
         read_keys: list[str] = []
 
         async def record_read(url: str, key: str) -> object:
             read_keys.append(key)
             return await read(url, key)
 
-        harness.source._v3.read = record_read  # type: ignore[assignment, method-assign]
+        harness.source._v3_api.read = record_read  # type: ignore[assignment, method-assign]
         await proxy.set_mode("pass")
         await harness.wait_votes("ams", "up down")
         assert "ams" in read_keys

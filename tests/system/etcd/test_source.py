@@ -114,7 +114,7 @@ async def test_oversized_report_affects_only_its_agent(
     etcd: StartEtcd, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The test uses v3, in which all keys share one watch."""
-    monkeypatch.setattr(client, "ANSWER_BYTES_MAX", 500_000)
+    monkeypatch.setattr(client, "BODY_BYTES_MAX", 500_000)
     server = etcd(v2=False)
     store, huge_value = Store(server, "v3"), "x" * 450_000
     store.put("ams", huge_value)

@@ -280,7 +280,7 @@ def test_pod_hooks_drain_within_the_grace_period_and_clear_on_start() -> None:
     assert (start.command, start.arguments) == ("clear", ["192.0.2.1"])
     assert pre_stop.has("--wait")
     assert start.has("--wait")
-    response_s = pre_stop.seconds("--timeout", 0.0) + READ_TIMEOUT_S
+    response_s = pre_stop.get_seconds("--timeout", 0.0) + READ_TIMEOUT_S
     assert response_s < pod["terminationGracePeriodSeconds"]
 
 

@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from dnslb.election.kubernetes.configmap_codec import STATE
+from dnslb.election.kubernetes.configmap_codec import JSON_KEY
 from tests.system.kubernetes.harness import LEASE_S, Fleet
 from tests.system.kubernetes.kube_namespace import Namespace
 from tests.system.provider_setups import ZONE, BindSetup
@@ -149,14 +149,14 @@ def edit_the_state_all_the_time(deployment: ReplicaDeployment) -> None:
 def corrupt_state(deployment: ReplicaDeployment) -> None:
     """The holder rewrites the state from memory, and failover goes on."""
     fleet, admin = deployment.fleet, deployment.admin
-    valid_state = admin.get(STATE_MAP)["data"][STATE]
-    admin.edit_data(**{STATE: valid_state.replace("192.0.2.1", "192.0.2.9", 1)})
+    valid_state = admin.get(STATE_MAP)["data"][JSON_KEY]
+    admin.edit_data(**{JSON_KEY: valid_state.replace("192.0.2.1", "192.0.2.9", 1)})
     fleet.wait(lambda: "was damaged; rewritten" in fleet[deployment.holder].log)
     fleet.endpoints[0].down()
     deployment.wait_values(IP_B)
     (follower,) = fleet.replicas.keys() - {deployment.holder}
     fleet.wait(partial(lambda: fleet.alert_text(follower, "kubernetes-state") == ""))
-    assert json.loads(admin.get(STATE_MAP)["data"][STATE])["format"] == 1
+    assert json.loads(admin.get(STATE_MAP)["data"][JSON_KEY])["format"] == 1
 
 
 def test_start_without_api_server_raises_an_alert_and_stops_cleanly(

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.election.raft.network.handshake import MAGIC, Hello, encode_frame, greeting_frame
+from dnslb.election.raft.network.handshake import MAGIC, Hello, encode_frame, encode_greeting_frame
 from dnslbctl.client import Failed
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.system.raft.harness import Cluster
@@ -25,7 +25,7 @@ MakeCluster = Callable[..., Cluster]
 FLOOD_BYTES = 4 * 1024 * 1024
 GROWTH_KB_MAX = 16 * 1024
 HANDSHAKE = b"\x16\x03\x01\x40\x00\x01\x00\x3f\xfc\x03\x03"
-FOREIGN_HELLO = greeting_frame(Hello("zz", "m1", "c0ffee", "ab", 1))
+FOREIGN_HELLO = encode_greeting_frame(Hello("zz", "m1", "c0ffee", "ab", 1))
 Attack = Callable[[str, random.Random], None]
 
 

@@ -15,7 +15,7 @@ from dnslb.election.raft.network.handshake import (
     FrameReader,
     HandshakeRefusal,
     Hello,
-    greeting_frame,
+    encode_greeting_frame,
     greeting_from_bytes,
 )
 from dnslb.net.clock import wall_s
@@ -39,7 +39,7 @@ def send_hello(address: str, cert_path: Path, hello: Hello) -> HandshakeRefusal 
         socket.create_connection((host, int(port)), timeout=WAIT_TIMEOUT_S) as tcp_socket,
         context.wrap_socket(tcp_socket, server_hostname=host) as stream,
     ):
-        stream.sendall(MAGIC + greeting_frame(hello))
+        stream.sendall(MAGIC + encode_greeting_frame(hello))
         while (frame := reader.next_frame()) is None:
             data = stream.recv(4096)
             assert data, "it hung up without a word"

@@ -15,10 +15,10 @@ from dnslb.cli.init.name_servers.nsd_knot_conf import KNOT_CONF, NSD_CONF, knot_
 from dnslb.cli.init.name_servers.powerdns_conf import (
     CONFIG_DIRECTORIES,
     PowerDnsSettings,
-    read_powerdns,
+    read_powerdns_conf,
 )
 from dnslb.errors import DnslbError
-from dnslb.model.names import longest_zone
+from dnslb.model.names import most_specific_zone
 
 
 class NameServerProgram(NamedTuple):
@@ -28,7 +28,7 @@ class NameServerProgram(NamedTuple):
     title: str
     config_paths: tuple[str, ...]
     """The default paths of its configuration file, the most common first."""
-    flags: tuple[str, ...]
+    config_flags: tuple[str, ...]
     """The command-line flags that select another configuration."""
     read_zones: Callable[[Path], Iterator[LocalZone]]
     short_options_with_value: str = ""
@@ -44,7 +44,7 @@ class _Installation(NamedTuple):
 
 
 def _pdns_zones(path: Path) -> Iterator[LocalZone]:
-    yield from read_powerdns(path).files
+    yield from read_powerdns_conf(path).file_zones
 
 
 SERVER_PROGRAMS = (
@@ -77,7 +77,7 @@ class LocalNameServers:
     """PowerDNS servers whose zones are in a database, and so cannot be listed from files."""
     problems: list[str] = field(default_factory=list)
     """Error messages for configurations that could not be read."""
-    is_serving: bool = False
+    is_any_running: bool = False
     """Whether any name server is running."""
 
     def zones_for(self, name: str) -> list[LocalZone]:
@@ -86,16 +86,16 @@ class LocalNameServers:
 
         Secondary copies of the zone are returned only if no local server is its primary.
         """
-        zone = longest_zone(name, {entry.zone for entry in self.zones})
-        matches = [entry for entry in self.zones if entry.zone == zone]
-        return [entry for entry in matches if not entry.primaries] or matches
+        zone = most_specific_zone(name, {local_zone.zone for local_zone in self.zones})
+        matches = [local_zone for local_zone in self.zones if local_zone.zone == zone]
+        return [local_zone for local_zone in matches if not local_zone.primaries] or matches
 
 
 def discover_local_servers(proc: Path = Path("/proc"), root: Path = Path("/")) -> LocalNameServers:
     """Discover the zones of the running name servers or, if none runs, of the installed ones."""
     running_installs = list(_running_installations(proc))
     servers = _read_installations(running_installs)
-    servers.is_serving = bool(running_installs)
+    servers.is_any_running = bool(running_installs)
     if not running_installs:
         installs = []
         for program in SERVER_PROGRAMS:
@@ -113,7 +113,7 @@ def _read_installations(installations: list[_Installation]) -> LocalNameServers:
             # Use either all zones of a file or none. Zones that were parsed before an error may
             # lack their TSIG keys.
             servers.zones += list(zones)
-            if program.name == "pdns_server" and (pdns := read_powerdns(path)).has_database:
+            if program.name == "pdns_server" and (pdns := read_powerdns_conf(path)).has_database:
                 servers.databases.append(pdns)
         except ConfigPermissionError as error:
             # Show the full path of dnslb, since it may not be on root's PATH.
@@ -123,42 +123,42 @@ def _read_installations(installations: list[_Installation]) -> LocalNameServers:
     return servers
 
 
-def _running_installations(proc: Path) -> Iterator[_Installation]:
+def _running_installations(proc_dir: Path) -> Iterator[_Installation]:
     """Yield the configuration of each name server that runs in our network namespace."""
-    own_namespace = _network_namespace(proc / "self")
-    for entry in sorted(proc.glob("[0-9]*"), key=lambda path: int(path.name)):
+    own_namespace = _network_namespace(proc_dir / "self")
+    for process_dir in sorted(proc_dir.glob("[0-9]*"), key=lambda path: int(path.name)):
         try:
-            argv = os.fsdecode((entry / "cmdline").read_bytes()).split("\0")
+            argv = os.fsdecode((process_dir / "cmdline").read_bytes()).split("\0")
         except OSError:
             continue  # the process has exited
-        program = next((item for item in SERVER_PROGRAMS if Path(argv[0]).name == item.name), None)
-        if program is None or _network_namespace(entry) not in (None, own_namespace):
+        program = next((p for p in SERVER_PROGRAMS if Path(argv[0]).name == p.name), None)
+        if program is None or _network_namespace(process_dir) not in (None, own_namespace):
             continue
-        if (installation := _installation(program, argv[1:], entry)) is not None:
+        if (installation := _find_installation(program, argv[1:], process_dir)) is not None:
             yield installation
 
 
-def _network_namespace(process: Path) -> str | None:
+def _network_namespace(process_dir: Path) -> str | None:
     """Return the id of a process's network namespace, or None if this user may not read it."""
     try:
-        return os.readlink(process / "ns" / "net")
+        return os.readlink(process_dir / "ns" / "net")
     except OSError:
         return None
 
 
-def _installation(
-    program: NameServerProgram, arguments: list[str], process: Path
+def _find_installation(
+    program: NameServerProgram, arguments: list[str], process_dir: Path
 ) -> _Installation | None:
     """Find the configuration of a running server from its arguments."""
-    options = dict(_options(arguments, program.short_options_with_value))
+    options = dict(_parse_options(arguments, program.short_options_with_value))
     # Apply the chroot (-t) only for named. NSD has -t too, but the paths in its configuration
     # already include the chroot.
     chroot = Path(options.get("-t") or "/") if program.name == "named" else NO_CHROOT
     if not chroot.is_absolute():
         # A relative chroot path depends on the server's former working directory, so read its root
         # directory from /proc instead.
-        chroot = Path(os.path.realpath(process / "root"))
-    for flag in program.flags:
+        chroot = Path(os.path.realpath(process_dir / "root"))
+    for flag in program.config_flags:
         if flag in options:
             path = Path(options[flag])
             return _Installation(
@@ -172,16 +172,16 @@ def _installation(
     return _Installation(program, existing_paths[0], chroot) if existing_paths else None
 
 
-def _options(arguments: list[str], letters_with_value: str) -> Iterator[tuple[str, str]]:
+def _parse_options(arguments: list[str], letters_with_value: str) -> Iterator[tuple[str, str]]:
     """Yield options with their values as getopt reads them: ``-c F``, ``-cF`` or ``-fc F``."""
-    queue = list(arguments)
-    while queue:
-        argument = queue.pop(0)
+    args = list(arguments)
+    while args:
+        argument = args.pop(0)
         if argument.startswith("--"):
-            flag, equals, value = argument.partition("=")
-            yield flag, value if equals else "".join(queue[:1])
+            flag, separator, value = argument.partition("=")
+            yield flag, value if separator else "".join(args[:1])
         elif argument.startswith("-"):
             for value_start, letter in enumerate(argument[1:], 2):
                 if letter in letters_with_value:
-                    yield f"-{letter}", argument[value_start:] or (queue.pop(0) if queue else "")
+                    yield f"-{letter}", argument[value_start:] or (args.pop(0) if args else "")
                     break

@@ -37,11 +37,11 @@ class LocalZone:
     address: tuple[str, int]
     """The local address and port at which the server answers queries."""
     file: Path | None = None
-    keys: tuple[Path, ...] = ()
+    key_files: tuple[Path, ...] = ()
     """The files with the TSIG keys that may update the zone."""
     is_dynamic: bool = False
     """Whether the zone accepts dynamic updates, so that the server rewrites ``file`` itself."""
-    reload: str = ""
+    reload_command: str = ""
     """The command that makes the server reload the zone."""
     primaries: tuple[str, ...] = ()
     """The primaries, if the zone is a secondary."""
@@ -49,7 +49,7 @@ class LocalZone:
     """The BIND view that contains the zone; "" if there are no views."""
 
 
-def read_text(path: Path) -> str:
+def read_config_text(path: Path) -> str:
     """Return the text of a configuration file, with line feeds as its only line ends.
 
     Name servers read bytes, so comments may be in any code page. Raises `ConfigPermissionError`,
@@ -93,20 +93,20 @@ def resolve_in_chroot(chroot: Path, path: Path) -> Path:
     """
     if chroot == NO_CHROOT:
         return path
-    result, pending_parts, link_count = chroot, str(path).split("/"), 0
+    out_path, pending_parts, link_count = chroot, str(path).split("/"), 0
     while pending_parts:
         part = pending_parts.pop(0)
         if part == "..":
-            result = result if result == chroot else result.parent
-        elif not os.path.islink(result / part):
-            result /= part
+            out_path = out_path if out_path == chroot else out_path.parent
+        elif not os.path.islink(out_path / part):
+            out_path /= part
         elif (link_count := link_count + 1) > SYMLINKS_MAX:
-            raise DnslbError(f"{result / part} cannot be read: too many levels of symbolic links")
+            raise DnslbError(f"{out_path / part} cannot be read: too many levels of symbolic links")
         else:
-            target = os.readlink(result / part)
+            target = os.readlink(out_path / part)
             pending_parts = target.split("/") + pending_parts
-            result = chroot if target.startswith("/") else result
-    return result
+            out_path = chroot if target.startswith("/") else out_path
+    return out_path
 
 
 def to_port(text: str, location: str) -> int:

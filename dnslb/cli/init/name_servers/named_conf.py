@@ -17,7 +17,7 @@ from dnslb.cli.init.name_servers.local_zone_model import (
     LocalZone,
     choose_query_address,
     expand_include,
-    read_text,
+    read_config_text,
     resolve_in_chroot,
     to_port,
 )
@@ -30,7 +30,7 @@ SESSION_KEY_NAME = "local-ddns"
 _PRIMARY_TYPES, _SECONDARY_TYPES = ("primary", "master"), ("secondary", "slave")
 _LOOPBACK_MATCHES = ("any", "localhost", "127.0.0.1", "0.0.0.0/0", "127.0.0.0/8")
 _BLOCK_KEYWORDS = ("acl", "key", "options", "view", "zone")
-_TOKEN = re.compile(
+_TOKEN_PATTERN = re.compile(
     r'\s+|/\*.*?\*/|//[^\n]*|\#[^\n]*|"((?:[^"\\]|\\.)*+)"|([{};])|((?!/\*)(?:(?!//)[^\s{};"#])+)',
     re.DOTALL,
 )
@@ -43,17 +43,17 @@ class Statement(NamedTuple):
     """The keyword, in lower case, followed by its arguments."""
     block: tuple[Statement, ...]
     file: Path
-    line: int = 1
+    line_number: int = 1
 
     @property
     def location(self) -> str:
-        return f"{self.file}:{self.line}"
+        return f"{self.file}:{self.line_number}"
 
     def find_all(self, keyword: str) -> Iterator[Statement]:
         """Yield the nested statements that begin with ``keyword``."""
         return (child for child in self.block if child.words[:1] == (keyword,))
 
-    def value(self, keyword: str) -> str | None:
+    def last_value(self, keyword: str) -> str | None:
         """Return the value of the last nested ``keyword`` statement.
 
         Raises `DnslbError` if malformed.
@@ -73,16 +73,16 @@ class _NamedConfToken(NamedTuple):
     line: int
 
 
-def _tokens(text: str, path: Path) -> Iterator[_NamedConfToken]:
-    offset, line = 0, 1
+def _tokenize(text: str, path: Path) -> Iterator[_NamedConfToken]:
+    offset, line_number = 0, 1
     while offset < len(text):
-        match = _TOKEN.match(text, offset)
+        match = _TOKEN_PATTERN.match(text, offset)
         if match is None:
             construct = "quotation mark" if text[offset] == '"' else "comment"
-            raise DnslbError(f"{path}:{line}: a {construct} is never closed")
+            raise DnslbError(f"{path}:{line_number}: a {construct} is never closed")
         if match.lastindex is not None:
-            yield _NamedConfToken(match[match.lastindex], match[2] is not None, line)
-        offset, line = match.end(), line + match[0].count("\n")
+            yield _NamedConfToken(match[match.lastindex], match[2] is not None, line_number)
+        offset, line_number = match.end(), line_number + match[0].count("\n")
 
 
 def _ends_with_block(words: list[str], parents: tuple[Statement, ...]) -> bool:
@@ -98,30 +98,30 @@ class _Parser:
         # The base of relative include paths, inside the chroot. The `directory` option changes it.
         self._directory = directory
         self._chroot = chroot
-        self._files: list[Path] = []
+        self._include_stack: list[Path] = []
 
-    def read(self, path: Path, parents: tuple[Statement, ...] = ()) -> list[Statement]:
+    def parse_file(self, path: Path, parents: tuple[Statement, ...] = ()) -> list[Statement]:
         """Parse a BIND configuration file into statements.
 
         For an included file, ``parents`` lists the blocks that enclose the ``include`` statement.
         """
-        if len(self._files) > INCLUDE_DEPTH_MAX:
+        if len(self._include_stack) > INCLUDE_DEPTH_MAX:
             raise DnslbError(f"{path} includes itself")
-        self._files.append(path)
-        statements = self._parse_block(_tokens(read_text(path), path), parents, None)
-        self._files.pop()
+        self._include_stack.append(path)
+        statements = self._parse_block(_tokenize(read_config_text(path), path), parents, None)
+        self._include_stack.pop()
         return statements
 
     def _parse_block(
         self,
         tokens: Iterator[_NamedConfToken],
         parents: tuple[Statement, ...],
-        opener: Statement | None,
+        opening_statement: Statement | None,
     ) -> list[Statement]:
-        """Parse statements up to the brace that closes the block ``opener``, or to the end of the
-        file if ``opener`` is None.
+        """Parse statements up to the brace that closes the block ``opening_statement``, or to the end of the
+        file if ``opening_statement`` is None.
         """
-        path, statements = self._files[-1], list[Statement]()
+        path, statements = self._include_stack[-1], list[Statement]()
         words: list[str] = []
         block: list[Statement] | None = None
         line = 0  # where the current statement starts; 0 between statements
@@ -136,7 +136,7 @@ class _Parser:
             elif (mark == "}" and line) or (block is not None and _ends_with_block(words, parents)):
                 break
             elif mark == "}":
-                if opener is None:
+                if opening_statement is None:
                     raise DnslbError(f"{path}:{token.line}: unexpected '}}'")
                 return statements
             elif mark == "{":
@@ -149,8 +149,8 @@ class _Parser:
                 line = line or token.line
         if line:
             raise DnslbError(f"{path}:{line}: missing ';' after the statement that starts here")
-        if opener is not None:
-            raise DnslbError(f"{opener.location}: '{{' is never closed")
+        if opening_statement is not None:
+            raise DnslbError(f"{opening_statement.location}: '{{' is never closed")
         return statements
 
     def _expand(self, statement: Statement, parents: tuple[Statement, ...]) -> list[Statement]:
@@ -158,7 +158,7 @@ class _Parser:
         match statement.words:
             case ("include", pattern):
                 files = expand_include(pattern, self._directory, self._chroot)
-                return [child for file in files for child in self.read(file, parents)]
+                return [child for file in files for child in self.parse_file(file, parents)]
             case ("include", *_):
                 raise DnslbError(f"{statement.location}: expected one file and ';' after include")
             case ("directory", directory) if [parent.words for parent in parents] == [("options",)]:
@@ -173,15 +173,15 @@ def bind_zones(path: Path, chroot: Path = NO_CHROOT) -> Iterator[LocalZone]:
     ``path`` is the file's path as seen inside ``chroot``. The paths in the result are as seen from
     outside it.
     """
-    statements = _Parser(path.parent, chroot).read(resolve_in_chroot(chroot, path))
+    statements = _Parser(path.parent, chroot).parse_file(resolve_in_chroot(chroot, path))
     root = Statement((), tuple(statements), path)
     options = next(root.find_all("options"), Statement((), (), path))
     views = list(root.find_all("view"))
     keys = _key_files([root, *views])
-    directory = Path(options.value("directory") or ".")
-    session_key = options.value("session-keyfile") or str(SESSION_KEY)
+    directory = Path(options.last_value("directory") or ".")
+    session_key = options.last_value("session-keyfile") or str(SESSION_KEY)
     if session_key.lower() != "none":
-        name = options.value("session-keyname") or SESSION_KEY_NAME
+        name = options.last_value("session-keyname") or SESSION_KEY_NAME
         keys.setdefault(
             _normalize_key_name(name), resolve_in_chroot(chroot, directory / session_key)
         )
@@ -189,22 +189,22 @@ def bind_zones(path: Path, chroot: Path = NO_CHROOT) -> Iterator[LocalZone]:
     address = _query_address(options)
     for scope in (root, *views):
         for zone in scope.find_all("zone"):
-            kind = (zone.value("type") or "").lower()
-            if len(zone.words) < 2 or kind not in (*_PRIMARY_TYPES, *_SECONDARY_TYPES):
+            zone_type = (zone.last_value("type") or "").lower()
+            if len(zone.words) < 2 or zone_type not in (*_PRIMARY_TYPES, *_SECONDARY_TYPES):
                 continue
             name = zone.words[1].lower().removesuffix(".")
             update_keys = _update_key_names(zone, (scope, options), acls, options)
-            files = tuple(dict.fromkeys(keys[key] for key in update_keys or () if key in keys))
-            file = zone.value("file")
+            key_paths = tuple(dict.fromkeys(keys[key] for key in update_keys or () if key in keys))
+            zone_file = zone.last_value("file")
             yield LocalZone(
                 name,
                 "named",
                 address,
-                None if file is None else resolve_in_chroot(chroot, directory / file),
-                keys=files,
+                None if zone_file is None else resolve_in_chroot(chroot, directory / zone_file),
+                key_files=key_paths,
                 is_dynamic=update_keys is not None,
-                reload="rndc reload {zone}",
-                primaries=_primaries(zone, root) if kind in _SECONDARY_TYPES else (),
+                reload_command="rndc reload {zone}",
+                primaries=_primary_addresses(zone, root) if zone_type in _SECONDARY_TYPES else (),
                 view=scope.words[1] if scope.words[1:] else "",
             )
 
@@ -232,18 +232,18 @@ def _update_key_names(
     """Return the names of the keys that may update the zone, or None if the zone is static."""
     for policy in zone.find_all("update-policy"):
         if [word.lower() for word in policy.words[1:]] == ["local"]:
-            return [_normalize_key_name(options.value("session-keyname") or SESSION_KEY_NAME)]
+            return [_normalize_key_name(options.last_value("session-keyname") or SESSION_KEY_NAME)]
         granted_keys = [grant.words[1] for grant in policy.find_all("grant") if grant.words[1:]]
         return list(dict.fromkeys(map(_normalize_key_name, granted_keys)))
     for scope in (zone, *outer_scopes):
         for allow_update in scope.find_all("allow-update"):
             if all(element.words == ("none",) for element in allow_update.block):
                 return None
-            return list(dict.fromkeys(_keys_in(allow_update.block, acls)))
+            return list(dict.fromkeys(_key_names_in_match_list(allow_update.block, acls)))
     return None
 
 
-def _keys_in(
+def _key_names_in_match_list(
     elements: Sequence[Statement], acls: Mapping[str, tuple[Statement, ...]]
 ) -> Iterator[str]:
     """Yield the keys in an address match list. Each ACL is visited once, since they may loop."""
@@ -259,8 +259,8 @@ def _keys_in(
             stack += reversed(acls.get(element.words[0], ()))
 
 
-def _primaries(zone: Statement, root: Statement) -> tuple[str, ...]:
-    lists = {
+def _primary_addresses(zone: Statement, root: Statement) -> tuple[str, ...]:
+    blocks = {
         statement.words[1].lower(): statement.block
         for keyword in ("primaries", "masters", "remote-servers")
         for statement in root.find_all(keyword)
@@ -268,19 +268,19 @@ def _primaries(zone: Statement, root: Statement) -> tuple[str, ...]:
     }
     clauses = [clause for keyword in ("primaries", "masters") for clause in zone.find_all(keyword)]
     elements = [element.words[0] for clause in clauses for element in clause.block if element.words]
-    groups = [[e.words[0] for e in lists.get(name, ()) if e.words] or [name] for name in elements]
+    groups = [[e.words[0] for e in blocks.get(name, ()) if e.words] or [name] for name in elements]
     return tuple(address for group in groups for address in group)
 
 
 def _query_address(options: Statement) -> tuple[str, int]:
     """Return where to query the server, preferring loopback. Raises `DnslbError`."""
     default = DNS_PORT
-    for one in options.find_all("port"):
-        default = to_port(" ".join(one.words[1:]), one.location)
+    for opt in options.find_all("port"):
+        default = to_port(" ".join(opt.words[1:]), opt.location)
     listeners = []
-    for one in options.find_all("listen-on"):
-        words = [*(word.lower() for word in one.words), ""]
-        port = to_port(words[words.index("port") + 1], one.location) if "port" in words else default
-        hosts = [element.words[0] for element in one.block if element.words]
+    for opt in options.find_all("listen-on"):
+        words = [*(word.lower() for word in opt.words), ""]
+        port = to_port(words[words.index("port") + 1], opt.location) if "port" in words else default
+        hosts = [element.words[0] for element in opt.block if element.words]
         listeners += [("127.0.0.1" if host in _LOOPBACK_MATCHES else host, port) for host in hosts]
-    return choose_query_address([pair for pair in listeners if pair[0] != "none"], default)
+    return choose_query_address([addr for addr in listeners if addr[0] != "none"], default)

@@ -12,18 +12,18 @@ from dnslb.cli.init.name_servers.local_zone_model import (
     LocalZone,
     choose_query_address,
     expand_include,
-    read_text,
+    read_config_text,
     to_port,
 )
 from dnslb.errors import DnslbError
 
 INCLUDE_DEPTH_MAX = 10
 NSD_CONF, NSD_ZONES_DIR, NSD_ZONE_LIST = "/etc/nsd/nsd.conf", "/etc/nsd", "/var/lib/nsd/zone.list"
-KNOT_CONF, KNOT_STORAGE, KNOT_ZONE_FILE = "/etc/knot/knot.conf", "/var/lib/knot", "%s.zone"
+KNOT_CONF, KNOT_STORAGE_DIR, KNOT_ZONE_FILE = "/etc/knot/knot.conf", "/var/lib/knot", "%s.zone"
 """The default paths in Debian's packages."""
-_NSD_CLAUSES = ("server", "verify", "key", "pattern", "zone", "tls-auth", "remote-control")
-_NSD_WORD = re.compile(r"""\#.*|"([^"]*)"|'([^']*)'|([^\s"]+)|(")""")
-_KNOT_WORD = re.compile(r"""\#.*|"([^"]*)"|'([^']*)'|([^\s,\[\]"]+)|(")""")
+_NSD_CLAUSE_NAMES = ("server", "verify", "key", "pattern", "zone", "tls-auth", "remote-control")
+_NSD_TOKEN_PATTERN = re.compile(r"""\#.*|"([^"]*)"|'([^']*)'|([^\s"]+)|(")""")
+_KNOT_TOKEN_PATTERN = re.compile(r"""\#.*|"([^"]*)"|'([^']*)'|([^\s,\[\]"]+)|(")""")
 _BLANKS_BEFORE_COLON = re.compile(r"^([ \t-]*+[\w-]++)[ \t]+:(?!\S)")
 _SINGLE_VALUE_KEYS = (
     "domain",
@@ -36,8 +36,8 @@ _SINGLE_VALUE_KEYS = (
     "port",
 )
 _LISTEN_KEYS = ("listen", "ip-address", "interface")
-_KNOT_FORMATTER = re.compile(r"%(?:([%s])|c\[(\d{1,3})(?:-(\d{1,3}))?\]|l\[(\d{1,3})\])")
-_KEYWORD = re.compile(r"([a-z][\w-]*):", re.IGNORECASE)
+_KNOT_FORMATTER_PATTERN = re.compile(r"%(?:([%s])|c\[(\d{1,3})(?:-(\d{1,3}))?\]|l\[(\d{1,3})\])")
+_KEYWORD_PATTERN = re.compile(r"([a-z][\w-]*):", re.IGNORECASE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,11 +46,11 @@ class Clause:
 
     kind: str
     file: Path
-    values: dict[str, list[str]] = field(default_factory=dict)
+    values_by_key: dict[str, list[str]] = field(default_factory=dict)
     """All values given for each key, in order."""
 
     def get_all(self, key: str) -> list[str]:
-        return self.values.get(key, [])
+        return self.values_by_key.get(key, [])
 
     def value(self, key: str) -> str | None:
         """Return the last value of ``key``, or None."""
@@ -65,55 +65,56 @@ def read_clauses(path: Path, *, by_name: bool, depth: int = 0) -> Iterator[Claus
     """
     if depth > INCLUDE_DEPTH_MAX:
         raise DnslbError(f"{path} includes itself")
-    clause, kind, key, count = Clause("", path), "", "", 0
-    for location, word, is_unquoted, column in _tokenize(path, by_name=by_name):
-        keyword = _KEYWORD.fullmatch(word) if is_unquoted else None
-        if word == "-" and is_unquoted and not by_name:
+    clause, clause_kind, key, value_count = Clause("", path), "", "", 0
+    for location, token, is_unquoted, column in _tokenize(path, by_name=by_name):
+        keyword_match = _KEYWORD_PATTERN.fullmatch(token) if is_unquoted else None
+        if token == "-" and is_unquoted and not by_name:
             yield clause
-            clause, key = Clause(kind, path), ""
-        elif keyword is None and key == "include":
-            for file in expand_include(word, path.parent):
+            clause, key = Clause(clause_kind, path), ""
+        elif keyword_match is None and key == "include":
+            for file in expand_include(token, path.parent):
                 yield from read_clauses(file, by_name=by_name, depth=depth + 1)
-        elif keyword is None:
-            count += 1
-            _check_value(kind, key, word, count, location)
-            clause.values.setdefault(key, []).append("" if key == "secret" else word)
+        elif keyword_match is None:
+            value_count += 1
+            _check_value(clause_kind, key, token, value_count, location)
+            clause.values_by_key.setdefault(key, []).append("" if key == "secret" else token)
         else:
-            key, count = keyword[1].lower(), 0
-            starts_clause = key in _NSD_CLAUSES if by_name else column == 0
+            key, value_count = keyword_match[1].lower(), 0
+            starts_clause = key in _NSD_CLAUSE_NAMES if by_name else column == 0
             if starts_clause and key != "include":
                 yield clause
-                clause, kind = Clause(key, path), key
+                clause, clause_kind = Clause(key, path), key
     yield clause
 
 
 def _tokenize(path: Path, *, by_name: bool) -> Iterator[tuple[str, str, bool, int]]:
     """Yield each word's file and line, its text, whether it is unquoted, and its column."""
-    for line_number, line in enumerate(read_text(path).split("\n"), 1):
+    for line_number, line in enumerate(read_config_text(path).split("\n"), 1):
         text = line if by_name else _BLANKS_BEFORE_COLON.sub(r"\1:", line)
-        for match in (_NSD_WORD if by_name else _KNOT_WORD).finditer(text):
+        for match in (_NSD_TOKEN_PATTERN if by_name else _KNOT_TOKEN_PATTERN).finditer(text):
             if match[4]:
                 raise DnslbError(f"{path}:{line_number}: a quotation mark is never closed")
             if match.lastindex is not None:
                 yield f"{path}:{line_number}", match[match.lastindex], bool(match[3]), match.start()
 
 
-def _check_value(kind: str, key: str, word: str, count: int, location: str) -> None:
+def _check_value(section: str, key: str, value: str, value_count: int, location: str) -> None:
     """Validate one value of a configuration key that ``dnslb init`` uses; raise `DnslbError` if
     invalid.
 
-    ``word`` is the value, and ``count`` is its position among the key's values, starting at 1.
+    ``value`` is the value, and ``value_count`` is its position among the key's values, starting at
+    1.
     """
     if (
-        kind in ("server", "zone", "template", "pattern")
+        section in ("server", "zone", "template", "pattern")
         and key in _SINGLE_VALUE_KEYS
-        and count > 1
+        and value_count > 1
     ):
         raise DnslbError(f"{location}: {key} takes one value; quote it if it contains spaces")
-    if kind == "server" and key == "port":
-        to_port(word, location)
-    if kind == "server" and key in _LISTEN_KEYS and "@" in word and not word.startswith("/"):
-        to_port(word.partition("@")[2], location)
+    if section == "server" and key == "port":
+        to_port(value, location)
+    if section == "server" and key in _LISTEN_KEYS and "@" in value and not value.startswith("/"):
+        to_port(value.partition("@")[2], location)
 
 
 def nsd_zones(path: Path) -> Iterator[LocalZone]:
@@ -128,36 +129,38 @@ def nsd_zones(path: Path) -> Iterator[LocalZone]:
     # nsd.conf(5) says that remote control is off by default, but since 4.0 it is on (see
     # nsd-checkconf -o).
     control_enable = _merge_clauses(clauses, "remote-control").value("control-enable") or "yes"
-    is_controlled = control_enable.lower() != "no"
+    can_use_control = control_enable.lower() != "no"
     control_cmd = "nsd-control" if str(path) == NSD_CONF else f"nsd-control -c {path}"
-    zones = [clause for clause in clauses if clause.kind == "zone"]
-    zones += _added_zones(directory / (server.value("zonelistfile") or NSD_ZONE_LIST), path)
-    for zone in zones:
+    zone_clauses = [clause for clause in clauses if clause.kind == "zone"]
+    zone_clauses += _added_zones(directory / (server.value("zonelistfile") or NSD_ZONE_LIST), path)
+    for zone in zone_clauses:
         name = (zone.value("name") or "").lower().removesuffix(".")
         if zone.value("name") is None:
             raise DnslbError(f"{zone.file}: a zone has no name")
-        file = _inherited_values(zone, "zonefile", patterns)
+        zone_files = _inherited_values(zone, "zonefile", patterns)
         yield LocalZone(
             name,
             "NSD",
             _query_address(
                 server.get_all("ip-address") + server.get_all("interface"), server.value("port")
             ),
-            directory / _expand_nsd_placeholders(file[-1], name) if file else None,
-            reload=f"{control_cmd} reload {{zone}}" if is_controlled else "systemctl reload nsd",
+            directory / _expand_nsd_placeholders(zone_files[-1], name) if zone_files else None,
+            reload_command=f"{control_cmd} reload {{zone}}"
+            if can_use_control
+            else "systemctl reload nsd",
             primaries=tuple(
-                word.partition("@")[0]
-                for word in _inherited_values(zone, "request-xfr", patterns)
-                if word[:1].isdecimal() or ":" in word
+                token.partition("@")[0]
+                for token in _inherited_values(zone, "request-xfr", patterns)
+                if token[:1].isdecimal() or ":" in token
             ),
         )
 
 
-def _added_zones(zone_list: Path, config: Path) -> Iterator[Clause]:
+def _added_zones(zone_list_path: Path, config: Path) -> Iterator[Clause]:
     """Yield the zones added with nsd-control, which are listed as "add ZONE PATTERN"."""
-    for line in () if _is_missing(zone_list) else read_text(zone_list).split("\n"):
-        if len(words := line.split()) == 3 and words[0] == "add":
-            yield Clause("zone", config, {"name": [words[1]], "include-pattern": [words[2]]})
+    for line in () if _is_missing(zone_list_path) else read_config_text(zone_list_path).split("\n"):
+        if len(fields := line.split()) == 3 and fields[0] == "add":
+            yield Clause("zone", config, {"name": [fields[1]], "include-pattern": [fields[2]]})
 
 
 def _is_missing(path: Path) -> bool:
@@ -169,13 +172,13 @@ def _is_missing(path: Path) -> bool:
     return False
 
 
-def _merge_clauses(clauses: list[Clause], kind: str) -> Clause:
+def _merge_clauses(clauses: list[Clause], clause_kind: str) -> Clause:
     """Merge all clauses of one kind, such as ``server``, into a single clause."""
-    merged_clause = Clause(kind, Path())
+    merged_clause = Clause(clause_kind, Path())
     for clause in clauses:
-        if clause.kind == kind:
-            for key, values in clause.values.items():
-                merged_clause.values.setdefault(key, []).extend(values)
+        if clause.kind == clause_kind:
+            for key, values in clause.values_by_key.items():
+                merged_clause.values_by_key.setdefault(key, []).extend(values)
     return merged_clause
 
 
@@ -190,14 +193,14 @@ def _inherited_values(
     return values
 
 
-def _expand_nsd_placeholders(file: str, zone: str) -> str:
+def _expand_nsd_placeholders(path: str, zone: str) -> str:
     """Expand the placeholders in the name of an NSD zone file (nsd.conf(5))."""
     labels = zone.split(".")
     for placeholder, position in (("%z", 1), ("%y", 2), ("%x", 3)):
-        file = file.replace(placeholder, labels[-position] if position <= len(labels) else ".")
+        path = path.replace(placeholder, labels[-position] if position <= len(labels) else ".")
     for position in (1, 2, 3):
-        file = file.replace(f"%{position}", zone[position - 1 : position] or ".")
-    return file.replace("%s", zone)
+        path = path.replace(f"%{position}", zone[position - 1 : position] or ".")
+    return path.replace("%s", zone)
 
 
 def knot_zones(path: Path) -> Iterator[LocalZone]:
@@ -215,22 +218,22 @@ def knot_zones(path: Path) -> Iterator[LocalZone]:
             continue
         name = name.lower().removesuffix(".")
         template = by_id.get(("template", zone.value("template")), default_template)
-        settings = {**template.values, **zone.values}
+        settings = {**template.values_by_key, **zone.values_by_key}
         acls = [by_id[key] for id_ in settings.get("acl", ()) if (key := ("acl", id_)) in by_id]
         update_acls = list(filter(_allows_updates, acls))
-        keys = [key for acl in update_acls for key in acl.get_all("key")]
-        files = [by_id["key", key].file for key in keys if ("key", key) in by_id]
-        storage = settings.get("storage", [KNOT_STORAGE])[-1]
-        file = settings.get("file", [KNOT_ZONE_FILE])[-1]
+        key_names = [key_name for acl in update_acls for key_name in acl.get_all("key")]
+        key_files = [by_id["key", key].file for key in key_names if ("key", key) in by_id]
+        storage_dir = settings.get("storage", [KNOT_STORAGE_DIR])[-1]
+        file_template = settings.get("file", [KNOT_ZONE_FILE])[-1]
         primaries = [by_id.get(("remote", remote_id)) for remote_id in settings.get("master", ())]
         yield LocalZone(
             name,
             "Knot",
             _query_address(server.get_all("listen"), None),
-            Path(storage) / _expand_knot_formatters(file, name),
-            keys=tuple(dict.fromkeys(files)),
+            Path(storage_dir) / _expand_knot_formatters(file_template, name),
+            key_files=tuple(dict.fromkeys(key_files)),
             is_dynamic=bool(update_acls),
-            reload=f"{control_cmd} zone-reload {{zone}}",
+            reload_command=f"{control_cmd} zone-reload {{zone}}",
             primaries=tuple(
                 address.partition("@")[0]
                 for primary in primaries
@@ -245,25 +248,25 @@ def _allows_updates(acl: Clause) -> bool:
     return "update" in map(str.lower, acl.get_all("action")) and not is_denied
 
 
-def _expand_knot_formatters(file: str, zone: str) -> str:
+def _expand_knot_formatters(file_template: str, zone: str) -> str:
     """Expand the formatters in the name of a zone file (knot.conf(5))."""
 
-    def expand(match: re.Match[str]) -> str:
-        specifier, first_index, last_index, label = match.groups()
+    def expand_formatter(match: re.Match[str]) -> str:
+        specifier, first_index, last_index, label_index = match.groups()
         if specifier:
             return zone if specifier == "s" else "%"
-        if label:
-            return "".join(zone.split(".")[::-1][int(label) : int(label) + 1])
+        if label_index:
+            return "".join(zone.split(".")[::-1][int(label_index) : int(label_index) + 1])
         return f"{zone}."[int(first_index) : int(last_index or first_index) + 1]
 
-    return _KNOT_FORMATTER.sub(expand, file)
+    return _KNOT_FORMATTER_PATTERN.sub(expand_formatter, file_template)
 
 
-def _query_address(listeners: list[str], port: str | None) -> tuple[str, int]:
+def _query_address(listen_addrs: list[str], port: str | None) -> tuple[str, int]:
     """Return the address and port at which to query the name server.
 
-    ``listeners`` has the server's listen addresses, each with or without ``@PORT``.
+    ``listen_addrs`` has the server's listen addresses, each with or without ``@PORT``.
     """
     default = int(port or 0) or DNS_PORT
-    parts = (listener.partition("@") for listener in listeners if not listener.startswith("/"))
-    return choose_query_address([(host, int(at or 0) or default) for host, _, at in parts], default)
+    parts = (listener.partition("@") for listener in listen_addrs if not listener.startswith("/"))
+    return choose_query_address([(host, int(p or 0) or default) for host, _, p in parts], default)

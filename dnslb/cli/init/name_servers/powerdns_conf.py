@@ -13,7 +13,7 @@ from dnslb.cli.init.name_servers.local_zone_model import (
     LocalZone,
     choose_query_address,
     expand_include,
-    read_text,
+    read_config_text,
     to_port,
 )
 from dnslb.cli.init.name_servers.named_conf import bind_zones
@@ -22,7 +22,7 @@ CONFIG_DIRECTORIES = ("/etc/powerdns", "/etc/pdns")
 """The configuration directories of the Debian and Fedora packages."""
 DEFAULT_API = ("127.0.0.1", 8081)
 _HOST_PORT_PATTERN = re.compile(r"\[(.*)\](?::(.*))?|([^:]*):([^:]*)")
-_COMMENT = re.compile(r"(?<!\S)#.*")
+_COMMENT_PATTERN = re.compile(r"(?<!\S)#.*")
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,7 +30,7 @@ class PowerDnsSettings:
     """The settings of a local PowerDNS server that matter to ``dnslb init``."""
 
     address: tuple[str, int]
-    files: tuple[LocalZone, ...]
+    file_zones: tuple[LocalZone, ...]
     """The zones of the ``bind`` backend."""
     has_database: bool
     """Whether another backend is configured, which may serve more zones."""
@@ -42,7 +42,7 @@ class PowerDnsSettings:
     """
 
 
-def read_powerdns(path: Path) -> PowerDnsSettings:
+def read_powerdns_conf(path: Path) -> PowerDnsSettings:
     """Parse pdns.conf and its includes. Raises `DnslbError` if they are unreadable or invalid."""
     settings = _read_settings(path)
     directory = settings.get("include-dir")
@@ -53,25 +53,25 @@ def read_powerdns(path: Path) -> PowerDnsSettings:
     address = choose_query_address(
         _parse_listen_addresses(settings.get("local-address", ""), port, str(path)), port
     )
-    files = []
+    file_zones = []
     control_cmd = "pdns_control"
     if str(path.parent) not in CONFIG_DIRECTORIES:
         control_cmd += f" --config-dir={path.parent}"
     if "bind" in backends and (config := settings.get("bind-config")):
-        files = [
+        file_zones = [
             replace(
                 zone,
                 server="PowerDNS",
                 address=address,
-                keys=(),
+                key_files=(),
                 is_dynamic=False,
-                reload=f"{control_cmd} bind-reload-now {{zone}}",
+                reload_command=f"{control_cmd} bind-reload-now {{zone}}",
             )
             for zone in bind_zones(Path(config))
         ]
     return PowerDnsSettings(
         address,
-        tuple(files),
+        tuple(file_zones),
         has_database=bool(backends - {"bind"}),
         accepts_updates=_is_on(settings, "dnsupdate"),
         has_api=_is_on(settings, "api"),
@@ -99,17 +99,19 @@ def _split_list(text: str) -> list[str]:
 
 def _parse_listen_addresses(text: str, port: int, location: str) -> list[tuple[str, int]]:
     """Parse ``local-address``, whose addresses may have ports. Raises `DnslbError`."""
-    listeners = []
-    for word in _split_list(text):
-        match = _HOST_PORT_PATTERN.fullmatch(word)
-        host, own = (match[1] or match[3] or "", match[2] or match[4]) if match else (word, None)
-        listeners.append((host, to_port(own, location) if own else port))
-    return listeners
+    listen_addresses = []
+    for address in _split_list(text):
+        match = _HOST_PORT_PATTERN.fullmatch(address)
+        host, port_text = (
+            (match[1] or match[3] or "", match[2] or match[4]) if match else (address, None)
+        )
+        listen_addresses.append((host, to_port(port_text, location) if port_text else port))
+    return listen_addresses
 
 
 def _read_settings(path: Path, base_settings: dict[str, str] | None = None) -> dict[str, str]:
     settings = dict(base_settings or {})
-    for line_number, key, is_append, value in _lines(read_text(path)):
+    for line_number, key, is_append, value in _parse_setting_lines(read_config_text(path)):
         settings[key] = f"{settings[key]},{value}" if is_append and settings.get(key) else value
         # Validate ports here, so that an error can name the file and line.
         if key in ("local-port", "webserver-port") and value:
@@ -119,14 +121,14 @@ def _read_settings(path: Path, base_settings: dict[str, str] | None = None) -> d
     return settings
 
 
-def _lines(text: str) -> Iterator[tuple[int, str, bool, str]]:
+def _parse_setting_lines(text: str) -> Iterator[tuple[int, str, bool, str]]:
     """Yield each setting's line, its key, whether it appends (``launch+=bind``), and its value."""
     continuation = ""
     for line_number, line in enumerate(text.split("\n"), 1):
         if line.rstrip().endswith("\\"):
             continuation += line.rstrip()[:-1]
             continue
-        key, equals, value = _COMMENT.sub("", continuation + line).partition("=")
+        key, separator, value = _COMMENT_PATTERN.sub("", continuation + line).partition("=")
         key, continuation = key.strip().lower(), ""
-        if equals and "password" not in key and key != "api-key":
+        if separator and "password" not in key and key != "api-key":
             yield line_number, key.removesuffix("+").strip(), key.endswith("+"), value.strip()

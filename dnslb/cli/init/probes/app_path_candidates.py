@@ -14,56 +14,56 @@ from collections.abc import Iterable, Iterator, Sequence
 from urllib.parse import urljoin, urlsplit
 
 REFERENCES_MAX = 2000
-_DEPTH_MAX = 3
+_PREFIX_DEPTH_MAX = 3
 _ATTRIBUTE_PATTERN = re.compile(
     r"""\s(?:href|src|action|data-[\w-]{1,40})\s{0,9}=\s{0,9}["']?([^\s"'<>]{1,200})""",
     re.IGNORECASE,
 )
 _REFRESH_URL = re.compile(r"""\d;\s{0,9}url=['"]?([^\s"'<>]{1,200})""", re.IGNORECASE)
 # A string literal that starts like a URL, perhaps after a variable such as `${base}`.
-_LITERAL = re.compile(
+_URL_RE = re.compile(
     r"""["'`](?:\$\{[^}]{0,60}\})?"""
     r"""((?:https?://[\w.:-]{1,260})?/[\w.~/-]{1,200}|(?:\./)?api/[\w./-]{0,200})["'`?$]"""
 )
 _ROBOTS_RULE = re.compile(r"^(?:dis)?allow:[ \t]*(/[\w./-]{1,200})", re.IGNORECASE | re.MULTILINE)
 _SOURCE_FILE = re.compile(r".*(\.m?js|\.webmanifest|(manifest|config|env|settings)\.json)")
-_PLAIN_SEGMENT = re.compile(r"(?=.{1,24}\Z)(-|[_.]?[A-Za-z][A-Za-z_-]*[0-9]{0,2})")
+_PLAIN_SEGMENT_PATTERN = re.compile(r"(?=.{1,24}\Z)(-|[_.]?[A-Za-z][A-Za-z_-]*[0-9]{0,2})")
 # Requesting a script runs it, whatever the method, so only scripts with these names are requested.
-_READ_ONLY_SCRIPT = re.compile(r"(index|api|search|status|health|ping|version)\.(php|cgi)")
+_READ_ONLY_SCRIPT_RE = re.compile(r"(index|api|search|status|health|ping|version)\.(php|cgi)")
 _QUERY_SCRIPT = re.compile(
     r"empty|blank|ping|health|status|version|info|time|config|index|api|search|query|ajax|data"
     r"|stats|feed|(get|list|load|fetch|read|show|view)[\w-]*",
     re.IGNORECASE,
 )
 """Matches the name, without extension, of a server-side script that probably changes nothing."""
-_FILE_LITERAL = re.compile(r"""["'`]([\w.~/:-]{1,200}\.(?:m?js|html?|php|cgi|pl|py))["'`?#]""")
-_SERVER_SCRIPTS = (".php", ".cgi", ".pl", ".py")
-_ACTION = re.compile(
+_FILE_LITERAL_RE = re.compile(r"""["'`]([\w.~/:-]{1,200}\.(?:m?js|html?|php|cgi|pl|py))["'`?#]""")
+_SERVER_SCRIPT_SUFFIXES = (".php", ".cgi", ".pl", ".py")
+_ACTION_WORD_PATTERN = re.compile(
     r"(log|sign)[_-]?(out|off)|delet|remov|destroy|purge|flush|clear|reset|revoke|subscribe|cancel"
     r"|restart|reboot|reload|shutdown|install|upgrade|update|migrat|cron|trigger|hook|token|confirm"
     r"|activat|approve|toggle|enable|disable|create|submit|deploy"
     r"|(?<![a-z])(stop|start|quit|kill|run|send|add|new|set|vote|like|sync|drop|exec)(?![a-z])",
     re.IGNORECASE,
 )
-_API_SEGMENT = re.compile(
+_API_SEGMENT_PATTERN = re.compile(
     r"/_?(api|v[0-9]+|rest|graphql|rpc|backend|server|apps?|auth)\b",
     re.IGNORECASE,
 )
-_ASSET_DIRECTORY = re.compile(
+_ASSET_DIRECTORY_PATTERN = re.compile(
     r"/_?(assets|static|css|js|img|images|fonts|icons|media|dist)/",
     re.IGNORECASE,
 )
 
 
-def same_origin_path(reference: str, host: str, base: str = "/") -> str | None:
-    """Return the path of a reference on the page ``base``; None if it leads away from ``host``,
+def same_origin_path(reference: str, host: str, base_path: str = "/") -> str | None:
+    """Return the path of a reference on the page ``base_path``; None if it leads away from ``host``,
     which may include a port.
     """
     try:
-        site = urlsplit(f"http://{host}")
-        url = urlsplit(urljoin(f"http://{host}{base}", reference))
-        ports = (site.port,) if site.port not in (None, 80, 443) else (None, 80, 443)
-        is_same_origin = url.hostname == site.hostname and url.port in ports
+        site_url = urlsplit(f"http://{host}")
+        url = urlsplit(urljoin(f"http://{host}{base_path}", reference))
+        origin_ports = (site_url.port,) if site_url.port not in (None, 80, 443) else (None, 80, 443)
+        is_same_origin = url.hostname == site_url.hostname and url.port in origin_ports
     except ValueError:
         return None
     path = url.path or "/"
@@ -71,25 +71,25 @@ def same_origin_path(reference: str, host: str, base: str = "/") -> str | None:
     return path if is_same_origin and is_valid else None
 
 
-def referenced_paths(body: bytes, host: str, base: str) -> list[str]:
+def referenced_paths(body: bytes, host: str, base_path: str) -> list[str]:
     """Return the paths on ``host`` that a page, script, manifest or robots.txt refers to."""
     text = body.decode(errors="replace").replace("\\/", "/")
-    references = [*_REFRESH_URL.findall(text), *_LITERAL.findall(text), *_ROBOTS_RULE.findall(text)]
+    references = [*_REFRESH_URL.findall(text), *_URL_RE.findall(text), *_ROBOTS_RULE.findall(text)]
     if text.lstrip("\ufeff \t\r\n").startswith("<"):
         references = [*map(html.unescape, _ATTRIBUTE_PATTERN.findall(text)), *references]
     unique_refs = list(dict.fromkeys(references))[:REFERENCES_MAX]
-    return list(filter(None, (same_origin_path(ref, host, base) for ref in unique_refs)))
+    return list(filter(None, (same_origin_path(ref, host, base_path) for ref in unique_refs)))
 
 
-def quoted_file_paths(body: bytes, host: str, bases: Iterable[str]) -> list[str]:
+def quoted_file_paths(body: bytes, host: str, base_paths: Iterable[str]) -> list[str]:
     """Return the paths of the pages and scripts on ``host`` whose names are quoted in ``body``.
 
-    A relative name is resolved against each of ``bases``, because a browser resolves it against
-    either the page or the script that contains it.
+    A relative name is resolved against each of ``base_paths``, because a browser resolves it
+    against either the page or the script that contains it.
     """
-    names = _FILE_LITERAL.findall(body.decode(errors="replace").replace("\\/", "/"))
-    unique_names = list(dict.fromkeys(names))[:REFERENCES_MAX]
-    paths = (same_origin_path(name, host, base) for base in bases for name in unique_names)
+    file_names = _FILE_LITERAL_RE.findall(body.decode(errors="replace").replace("\\/", "/"))
+    unique_names = list(dict.fromkeys(file_names))[:REFERENCES_MAX]
+    paths = (same_origin_path(name, host, base) for base in base_paths for name in unique_names)
     return list(filter(is_read_only, dict.fromkeys(filter(None, paths))))
 
 
@@ -106,7 +106,7 @@ def read_only_scripts(paths: Iterable[str]) -> list[str]:
     return [
         path
         for path in dict.fromkeys(paths)
-        if path.endswith(_SERVER_SCRIPTS)
+        if path.endswith(_SERVER_SCRIPT_SUFFIXES)
         and _QUERY_SCRIPT.fullmatch(path.rpartition("/")[2].rpartition(".")[0])
     ]
 
@@ -122,46 +122,46 @@ def source_files(paths: Iterable[str]) -> list[str]:
 
 def is_read_only(path: str) -> bool:
     """Return whether ``path`` has no word that suggests an action, such as logout or delete."""
-    return _ACTION.search(path) is None
+    return _ACTION_WORD_PATTERN.search(path) is None
 
 
 def is_safe_prefix(path: str) -> bool:
     """Return whether a path from a web server's configuration may be requested as it stands."""
     name = path.rpartition("/")[2]
-    return is_read_only(path) and ("." not in name or bool(_READ_ONLY_SCRIPT.fullmatch(name)))
+    return is_read_only(path) and ("." not in name or bool(_READ_ONLY_SCRIPT_RE.fullmatch(name)))
 
 
-def prefixes_of(path: str) -> Iterator[str]:
+def safe_prefixes(path: str) -> Iterator[str]:
     """Yield the prefixes of ``path`` that are safe to request, the shortest first.
 
     A prefix ends before any segment that is not a plain word or that suggests an action.
     """
     segments = path.split("/")[1:]
     prefix = "/"
-    for depth, segment in enumerate(segments[:_DEPTH_MAX], 1):
-        if _READ_ONLY_SCRIPT.fullmatch(segment):
+    for depth, segment in enumerate(segments[:_PREFIX_DEPTH_MAX], 1):
+        if _READ_ONLY_SCRIPT_RE.fullmatch(segment):
             yield prefix + segment
             return
-        if not _PLAIN_SEGMENT.fullmatch(segment) or not is_read_only(segment):
+        if not _PLAIN_SEGMENT_PATTERN.fullmatch(segment) or not is_read_only(segment):
             return
-        is_last = depth == len(segments)
+        is_last_segment = depth == len(segments)
         # Leave out the last segment of a nested path, because it names a single resource or
         # operation. Keep it if it looks like the root of an API.
-        if is_last and depth > 1 and not _API_SEGMENT.fullmatch(f"/{segment}"):
+        if is_last_segment and depth > 1 and not _API_SEGMENT_PATTERN.fullmatch(f"/{segment}"):
             return
-        prefix += segment if is_last else f"{segment}/"
+        prefix += segment if is_last_segment else f"{segment}/"
         yield prefix
 
 
 def ranked_prefixes(paths: Iterable[str]) -> list[str]:
     """Return the prefixes of ``paths``, those most likely to belong to an application first."""
-    counts = Counter(prefix for path in paths for prefix in prefixes_of(path))
+    prefix_counts = Counter(prefix for path in paths for prefix in safe_prefixes(path))
     return sorted(
-        counts,
+        prefix_counts,
         key=lambda prefix: (
-            not _API_SEGMENT.search(prefix),
-            bool(_ASSET_DIRECTORY.search(prefix)),
+            not _API_SEGMENT_PATTERN.search(prefix),
+            bool(_ASSET_DIRECTORY_PATTERN.search(prefix)),
             prefix.rstrip("/").count("/"),
-            -counts[prefix],
+            -prefix_counts[prefix],
         ),
     )

@@ -14,21 +14,21 @@ BAD_REQUEST_CODES = frozenset({400, 405, 406, 415, 422, 426})
 """The statuses with which an RPC or WebSocket endpoint rejects a plain GET request."""
 SCRIPT_RESPONSE_BYTES_MAX = 16 * 1024
 _ORIGIN_HEADERS = ("etag", "last-modified", "server", "content-length", "content-type", "via")
-_NGINX_ETAG = re.compile(r'(W/)?"[0-9a-f]{8}-[0-9a-f]+"')
+_NGINX_ETAG_RE = re.compile(r'(W/)?"[0-9a-f]{8}-[0-9a-f]+"')
 _MAX_AGE = re.compile(r"max-?age=0*[1-9]", re.IGNORECASE)
 _NO_CACHE_PATTERN = re.compile(r"no-store|no-cache|private", re.IGNORECASE)
-_APPLICATION_HEADER = re.compile(r"x-powered-by|x-runtime|dav|etag|content-language|.*-version")
+_APP_HEADER_PATTERN = re.compile(r"x-powered-by|x-runtime|dav|etag|content-language|.*-version")
 _WEB_SERVER_PATTERN = re.compile(
     r"nginx|openresty|angie|tengine|caddy|apache(?!-)|lighttpd|litespeed|varnish|envoy|kong|apisix"
     r"|iis|elb|cloud|gateway|proxy",
     re.IGNORECASE,
 )
-_LIGHTTPD_PAGE = re.compile(rb"</title>\n </head>\n <body>\n  <h1>[45]\d\d ")
+_LIGHTTPD_PAGE_RE = re.compile(rb"</title>\n </head>\n <body>\n  <h1>[45]\d\d ")
 _PASSWORD_FIELD = re.compile(rb"""<input[^>]{0,300}type=["']?password""", re.IGNORECASE)
 # A login service needs the whole URL to return to. Frameworks pass a path, or call it "next".
-_SINGLE_SIGN_ON = re.compile(r"oauth|oidc|\bsso\b|saml|(?<!next)=https?(:|%3A)", re.IGNORECASE)
-_LOGIN_URL = re.compile(r"log[_-]?[io]n|sign[_-]?in|auth|sso|saml", re.IGNORECASE)
-_LOGIN_PAGE = re.compile(rb"(log|sign)[ _-]?in", re.IGNORECASE)
+_SSO_URL_PATTERN = re.compile(r"oauth|oidc|\bsso\b|saml|(?<!next)=https?(:|%3A)", re.IGNORECASE)
+_LOGIN_URL_PATTERN = re.compile(r"log[_-]?[io]n|sign[_-]?in|auth|sso|saml", re.IGNORECASE)
+_LOGIN_PAGE_PATTERN = re.compile(rb"(log|sign)[ _-]?in", re.IGNORECASE)
 
 
 def is_web_server(response: ClientResponse) -> bool:
@@ -38,14 +38,14 @@ def is_web_server(response: ClientResponse) -> bool:
     headers = {name: value for name, value in response.headers.items() if name in _ORIGIN_HEADERS}
     # A response counts as a static file even if it has an error status, because an error page can
     # be a file too. nginx sends such a page without Last-Modified, so it is recognized by its ETag.
-    is_error_file = response.status >= 400 and _NGINX_ETAG.fullmatch(headers.get("etag", ""))
+    is_error_file = response.status >= 400 and _NGINX_ETAG_RE.fullmatch(headers.get("etag", ""))
     is_varnish_page = b"<h3>Guru Meditation:</h3>" in response.body
-    is_listing = b"<title>Index of /" in response.body[:300]
+    is_directory_listing = b"<title>Index of /" in response.body[:300]
     is_lighttpd = headers.get("server", "").startswith("lighttpd") and (
-        headers.get("etag", "").strip('"').isdecimal() or _LIGHTTPD_PAGE.search(response.body)
+        headers.get("etag", "").strip('"').isdecimal() or _LIGHTTPD_PAGE_RE.search(response.body)
     )
-    is_known = origin_of(200, headers, response.body)
-    return any((is_known, is_error_file, is_varnish_page, is_listing, is_lighttpd))
+    detected_origin = origin_of(200, headers, response.body)
+    return any((detected_origin, is_error_file, is_varnish_page, is_directory_listing, is_lighttpd))
 
 
 def is_nginx(response: ClientResponse) -> bool:
@@ -71,10 +71,10 @@ def forbids_caching(response: ClientResponse) -> bool:
 
 def has_application_headers(response: ClientResponse) -> bool:
     """Return whether a response has headers that frameworks set and fixed responses lack."""
-    return any(map(_APPLICATION_HEADER.fullmatch, response.headers))
+    return any(map(_APP_HEADER_PATTERN.fullmatch, response.headers))
 
 
-def software_of(response: ClientResponse) -> str:
+def server_software(response: ClientResponse) -> str:
     """Return the software that a response's headers name; "" if they name none."""
     return " ".join(filter(None, map(response.headers.get, ("server", "x-powered-by"))))
 
@@ -84,19 +84,19 @@ def lacks_front_server_headers(response: ClientResponse) -> bool:
 
     HAProxy's has no Date, and those of the other proxies name only the proxy as the server.
     """
-    servers = response.headers.get("server", "").split(",")
-    return "date" in response.headers and not all(map(_WEB_SERVER_PATTERN.search, servers))
+    server_names = response.headers.get("server", "").split(",")
+    return "date" in response.headers and not all(map(_WEB_SERVER_PATTERN.search, server_names))
 
 
 def requires_login(response: ClientResponse) -> bool:
     """Return whether a response demands credentials, or is or leads to a login page."""
     if 300 <= response.status < 400:
-        return bool(_LOGIN_URL.search(response.headers.get("location", "")))
-    is_login_page = response.status == 403 and bool(_LOGIN_PAGE.search(response.body))
+        return bool(_LOGIN_URL_PATTERN.search(response.headers.get("location", "")))
+    is_login_page = response.status == 403 and bool(_LOGIN_PAGE_PATTERN.search(response.body))
     return response.status == 401 or is_login_page or bool(_PASSWORD_FIELD.search(response.body))
 
 
-def is_own_login(challenge: ClientResponse, landing_page: ClientResponse) -> bool:
+def is_application_login(challenge: ClientResponse, landing_page: ClientResponse) -> bool:
     """Return whether a ``challenge`` for a login looks like an application's, not like a gateway's.
 
     ``landing_page`` is the response at which redirects within the site end.
@@ -105,7 +105,7 @@ def is_own_login(challenge: ClientResponse, landing_page: ClientResponse) -> boo
         return False
     if challenge.status == 200:
         return has_application_headers(challenge) or "set-cookie" in challenge.headers
-    return not _SINGLE_SIGN_ON.search(challenge.headers.get("location", ""))
+    return not _SSO_URL_PATTERN.search(challenge.headers.get("location", ""))
 
 
 def is_same(page: ClientResponse, baseline: ClientResponse | None) -> bool:
@@ -114,19 +114,19 @@ def is_same(page: ClientResponse, baseline: ClientResponse | None) -> bool:
 
 
 def is_catch_all(
-    response: ClientResponse, front: ClientResponse | None, control: ClientResponse | None
+    response: ClientResponse, front_page: ClientResponse | None, baseline: ClientResponse | None
 ) -> bool:
     """Return whether a response may be a generic page rather than a real health endpoint.
 
-    ``front`` is the server's front page, and ``control`` is its response for a path that does not
-    exist.
+    ``front_page`` is the server's front page, and ``baseline`` is its response for a path that does
+    not exist.
     """
-    pages = [p for p in (front, control) if p is not None and p.status == response.status]
-    if any(page.body == response.body for page in pages):
+    baselines = [p for p in (front_page, baseline) if p is not None and p.status == response.status]
+    if any(page.body == response.body for page in baselines):
         return True
     # Different bodies do not prove different pages: an application's HTML often contains a token
     # that changes with each request.
-    is_generated = control is not None and control in pages and not is_web_server(control)
+    is_generated = baseline is not None and baseline in baselines and not is_web_server(baseline)
     return is_generated and "html" in response.headers.get("content-type", "")
 
 

@@ -21,11 +21,11 @@ from dnslb.cli.init.probes.app_path_candidates import (
     is_read_only,
     is_safe_prefix,
     linked_files,
-    prefixes_of,
     quoted_file_paths,
     ranked_prefixes,
     read_only_scripts,
     referenced_paths,
+    safe_prefixes,
     same_origin_path,
     source_files,
 )
@@ -33,21 +33,21 @@ from dnslb.cli.init.probes.app_response_detection import (
     BAD_REQUEST_CODES,
     forbids_caching,
     has_application_headers,
+    is_application_login,
     is_cache_hit,
     is_cacheable,
     is_catch_all,
     is_from_application,
     is_nginx,
-    is_own_login,
     is_same,
     is_script_output,
     is_web_server,
     lacks_front_server_headers,
     requires_login,
-    software_of,
+    server_software,
 )
-from dnslb.cli.init.probes.proxied_paths import NO_PROXY, LocalProxy, unchecked_paths
-from dnslb.model.balancers.auto_checks import BAD_HOST_CODES, PAGE
+from dnslb.cli.init.probes.proxied_paths import NO_PROXY, ProxyConfig, unchecked_paths
+from dnslb.model.balancers.auto_checks import BAD_HOST_CODES, OK_RANGES
 from dnslb.model.checks.http_options import Method
 from dnslb.model.checks.response_origin import passed_through_cache
 from dnslb.net.http.cache_busting import has_unique_query, with_unique_query
@@ -107,16 +107,16 @@ REQUESTS_MAX = 120
 SEARCHED_SERVERS_MAX = 3
 TIMEOUTS_MAX = 2
 """The number of timeouts after which the search moves on to another server."""
-SEARCH_S_MAX = 60.0
+SEARCH_TIMEOUT_S = 60.0
 RATE_LIMIT_PAUSE_S = 1.1
 PAUSES_MAX = 8
 _LAST_RESORT_REQUESTS = 25
 _IMAGE_SUFFIX = "x.gif"
 """nginx derives the Content-Type of a fixed response from the extension in the URL."""
-_GATEWAY_ERRORS = frozenset({502, 503, 504})
+_GATEWAY_ERROR_CODES = frozenset({502, 503, 504})
 
-Failure = Literal["timeout", "error"]
-Send = Callable[[str, Method, str], Awaitable[ClientResponse | Failure]]
+SendError = Literal["timeout", "error"]
+RequestSender = Callable[[str, Method, str], Awaitable[ClientResponse | SendError]]
 """Sends one request, given the address, the method and the path. It follows no redirect."""
 _RedirectChain = Sequence[tuple[str, ClientResponse]]
 """The path and the response of each request in a chain of redirects."""
@@ -127,7 +127,7 @@ LoginSource = Literal["page", "gateway", "unknown"]
 """What demands a login: a page of the site, a gateway or the web server, or any of these."""
 
 
-class Evidence(NamedTuple):
+class Exchange(NamedTuple):
     """A request that was chosen as a check, and the response to it."""
 
     method: Method
@@ -137,7 +137,7 @@ class Evidence(NamedTuple):
     """Whether nothing distinguishes the response from a fixed response of the web server."""
 
 
-_GetAndOptions = tuple[Evidence | None, Evidence | None]
+_GetAndOptionsChecks = tuple[Exchange | None, Exchange | None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,9 +147,9 @@ class ApplicationCheck:
     It has no requests if the search failed.
     """
 
-    health: Evidence | None = None
+    health: Exchange | None = None
     """The GET request that reached the application, if any. It gives the ``path`` key."""
-    options: Evidence | None = None
+    options: Exchange | None = None
     """The OPTIONS request that reached the application, if any.
 
     It gives the ``options-path`` key.
@@ -175,12 +175,12 @@ class ApplicationCheck:
     """Whether the check sends no GET request, not even for the front page."""
     login: LoginSource | None = None
     """What demands a login, if even a request for a page that does not exist needs one."""
-    proxy: LocalProxy = NO_PROXY
-    has_other_api: bool = False
+    proxy: ProxyConfig = NO_PROXY
+    has_separate_api: bool = False
     """Whether the responses under /api/ name other software than those at the top level."""
 
     @property
-    def requests(self) -> tuple[Evidence, ...]:
+    def chosen_requests(self) -> tuple[Exchange, ...]:
         return tuple(filter(None, (self.health, self.options)))
 
     @property
@@ -195,10 +195,10 @@ class ApplicationCheck:
     @property
     def unchecked_routes(self) -> tuple[str, ...]:
         """The forwarded paths whose upstream may receive no check."""
-        paths = [request.path for request in self.requests]
+        paths = [request.path for request in self.chosen_requests]
         if self.health is None and not self.is_options_only:
             paths.append(self.custom_path or "/")
-        return unchecked_paths(_API_ROUTES if self.has_other_api else self.proxy.routes, paths)
+        return unchecked_paths(_API_ROUTES if self.has_separate_api else self.proxy.routes, paths)
 
     def as_single_request(self) -> ApplicationCheck:
         """Return the result for an endpoint URL, which cannot send both GET and OPTIONS."""
@@ -208,16 +208,16 @@ class ApplicationCheck:
         if page is None and self.custom_path:
             return replace(self, options=None)
         if page is None and self.front_page is not None and self.options.path == "/":
-            page = Evidence("GET", "/", self.front_page, self.options.may_be_fixed)
-        needs_sign = bool(self.custom_path) or (
+            page = Exchange("GET", "/", self.front_page, self.options.may_be_fixed)
+        needs_header = bool(self.custom_path) or (
             self.is_static and page is not None and page.path in HEALTH_PATHS
         )
-        is_weaker = page is not None and page.may_be_fixed and not self.options.may_be_fixed
+        is_get_weaker = page is not None and page.may_be_fixed and not self.options.may_be_fixed
         if (
             page is None
-            or is_weaker
+            or is_get_weaker
             or self.proxy.has_cache
-            or _may_be_stored(page.response, needs_sign=needs_sign)
+            or _may_hit_cache(page.response, needs_header=needs_header)
         ):
             return replace(self, health=None, is_options_only=True)
         # GET detects more, since OPTIONS may skip the application's handler.
@@ -228,24 +228,24 @@ class ApplicationCheck:
         """The status ranges for the ``expect`` key; empty if the default suffices."""
         if self.health and self.health.path != "/":
             status = self.health.response.status
-            is_needed = status == 404 or status in BAD_REQUEST_CODES
+            needs_key = status == 404 or status in BAD_REQUEST_CODES
         else:
             # For the front page, auto-detection accepts the other client errors by itself.
             status = self.front_status
-            is_needed = status == 400 and not self.custom_path and bool(self.health or self.options)
-        return tuple(sorted((*PAGE, status, status))) if is_needed else ()
+            needs_key = status == 400 and not self.custom_path and bool(self.health or self.options)
+        return tuple(sorted((*OK_RANGES, status, status))) if needs_key else ()
 
     @property
     def keys(self) -> dict[str, object]:
         """The TOML keys that make the load balancer send the chosen requests."""
-        keys: dict[str, object] = {}
+        settings: dict[str, object] = {}
         if self.health and self.health.path != "/":
-            keys["path"] = self.health.path
+            settings["path"] = self.health.path
         if self.expected_statuses:
-            keys["expect"] = list(self.expected_statuses)
+            settings["expect"] = list(self.expected_statuses)
         if self.options:
-            keys["options-path"] = self.options.path
-        return keys | self.rate_limit_keys
+            settings["options-path"] = self.options.path
+        return settings | self.rate_limit_keys
 
     @property
     def rate_limit_keys(self) -> dict[str, object]:
@@ -262,22 +262,22 @@ class _RequestLimitReached(Exception):
 
 
 async def find_application_check(
-    send: Send,
+    send_request: RequestSender,
     servers: Sequence[str],
     path: str = "",
     host: str = "",
-    proxy: LocalProxy = NO_PROXY,
+    proxy: ProxyConfig = NO_PROXY,
 ) -> ApplicationCheck:
     """Search ``servers`` for requests that reach the application rather than only its web server.
 
     All of ``servers`` must already respond to requests for the site ``host``. ``path`` is
     the health path that the operator has chosen, if any.
     """
-    client = _Client(send, servers)
+    client = _Client(send_request, servers)
     search = _ApplicationSearch(client, path, host, proxy)
-    with trio.move_on_after(SEARCH_S_MAX):
+    with trio.move_on_after(SEARCH_TIMEOUT_S):
         for server in servers[:SEARCHED_SERVERS_MAX]:
-            app_check = await search.search_on(server)
+            app_check = await search.search_server(server)
             # Try the next server only if this one gave no usable check and its application seems to
             # be down. Otherwise the next server would respond in the same way.
             if app_check.health or app_check.options or server not in client.failing_servers:
@@ -289,10 +289,10 @@ async def find_application_check(
 class _Client:
     """Sends the requests of one search within its limits, and remembers each response."""
 
-    def __init__(self, send: Send, servers: Sequence[str]) -> None:
-        self._send = send
+    def __init__(self, send_request: RequestSender, servers: Sequence[str]) -> None:
+        self._send_request = send_request
         self._servers = servers
-        self._responses: dict[tuple[str, Method, str], ClientResponse | Failure] = {}
+        self._responses: dict[tuple[str, Method, str], ClientResponse | SendError] = {}
         self._timeout_counts: Counter[str] = Counter()
         self._pause_counts: Counter[str] = Counter()
         self.request_counts: Counter[str] = Counter()
@@ -309,12 +309,12 @@ class _Client:
         A server that has returned nothing but 400 may be rejecting the host name instead.
         """
         statuses = (_status(reply) for key, reply in self._responses.items() if key[0] == server)
-        knows_host = any(0 < status < 500 and status not in BAD_HOST_CODES for status in statuses)
-        return response.status in BAD_REQUEST_CODES and knows_host and not is_web_server(response)
+        serves_host = any(0 < status < 500 and status not in BAD_HOST_CODES for status in statuses)
+        return response.status in BAD_REQUEST_CODES and serves_host and not is_web_server(response)
 
-    async def repeat_cache_miss(self, server: str, evidence: Evidence) -> ClientResponse | None:
-        """Return the response in ``evidence``, or a second response if that was a cache miss."""
-        method, path, response, _ = evidence
+    async def repeat_cache_miss(self, server: str, exchange: Exchange) -> ClientResponse | None:
+        """Return the response in ``exchange``, or a second response if that was a cache miss."""
+        method, path, response, _ = exchange
         if not passed_through_cache(response.headers) or is_cache_hit(response):
             return response
         # Age counts whole seconds, so an immediate hit would look like a miss.
@@ -322,27 +322,27 @@ class _Client:
         del self._responses[server, method, path]
         return await self.probe(server, method, path)
 
-    async def compare_servers(self, evidence: Evidence) -> tuple[set[str], set[str]]:
+    async def compare_servers(self, exchange: Exchange) -> tuple[set[str], set[str]]:
         """Return the servers that respond differently to a request, and those that are down."""
         differing_servers: set[str] = set()
         down: set[str] = set()
 
-        async def compare(server: str) -> None:
+        async def compare_server(server: str) -> None:
             try:
-                response = await self._request(server, evidence.method, evidence.path)
-                if _matches_evidence(response, evidence):
+                response = await self._request(server, exchange.method, exchange.path)
+                if _matches_evidence(response, exchange):
                     return
                 # Count the server as down only if both GET and OPTIONS fail. An application that is
                 # running but reports itself unhealthy still responds to one of the two.
-                get = await self._request(server, "GET", evidence.path)
-                options = await self._request(server, "OPTIONS", evidence.path)
+                get = await self._request(server, "GET", exchange.path)
+                options = await self._request(server, "OPTIONS", exchange.path)
                 (down if _is_outage(get) and _is_outage(options) else differing_servers).add(server)
             except _RequestLimitReached:
                 differing_servers.add(server)
 
         async with trio.open_nursery() as nursery:
             for server in self._servers:
-                nursery.start_soon(compare, server)
+                nursery.start_soon(compare_server, server)
         return differing_servers, down
 
     async def probe(self, server: str, method: Method, path: str) -> ClientResponse | None:
@@ -358,15 +358,15 @@ class _Client:
             return None
         return response if isinstance(response, ClientResponse) else None
 
-    async def _request(self, server: str, method: Method, path: str) -> ClientResponse | Failure:
+    async def _request(self, server: str, method: Method, path: str) -> ClientResponse | SendError:
         """Return the response to a request, retrying once if it may have hit a rate limit."""
         if (cached_response := self._responses.get((server, method, path))) is not None:
             return cached_response
-        response = await self._send_counted(server, method, path)
+        response = await self._send_within_budget(server, method, path)
         if (status := _status(response)) in (429, 503) and self._pause_counts[server] < PAUSES_MAX:
             self._pause_counts[server] += 1
             await trio.sleep(RATE_LIMIT_PAUSE_S)
-            response = await self._send_counted(server, method, path)
+            response = await self._send_within_budget(server, method, path)
             if _status(response) != status:
                 self._pause_counts[server] = 0
                 self.is_rate_limited |= status == 503
@@ -376,13 +376,13 @@ class _Client:
         self._responses[server, method, path] = response
         return response
 
-    async def _send_counted(
+    async def _send_within_budget(
         self, server: str, method: Method, path: str
-    ) -> ClientResponse | Failure:
+    ) -> ClientResponse | SendError:
         if self.request_counts[server] >= REQUESTS_MAX:
             raise _RequestLimitReached
         self.request_counts[server] += 1
-        return await self._send(server, method, request_target(path))
+        return await self._send_request(server, method, request_target(path))
 
 
 class _ApplicationSearch:
@@ -391,56 +391,56 @@ class _ApplicationSearch:
     The ``_is_*`` predicates may send requests through the client, but never change the findings.
     """
 
-    def __init__(self, client: _Client, given_path: str, host: str, proxy: LocalProxy) -> None:
+    def __init__(self, client: _Client, given_path: str, host: str, proxy: ProxyConfig) -> None:
         self._client = client
         self._probe = client.probe
         self._custom_path = given_path
         self._host = host
         self._proxy = proxy
-        self._proxied = [p for p in proxy.routes if p != "/" and is_safe_prefix(p)][:PREFIXES_MAX]
+        self._prefixes = [p for p in proxy.routes if p != "/" and is_safe_prefix(p)][:PREFIXES_MAX]
         self._random_path = f"/dnslb-{secrets.token_hex(6)}"
         self._obstacle: Obstacle | None = None
         self._is_static = False
         self._login: LoginSource | None = None
-        self._has_other_api = False
+        self._has_separate_api = False
         self._front_page: ClientResponse | None = None
         # The first health path whose response may be a fixed one of the web server.
-        self._fallback_health: Evidence | None = None
+        self._fallback_health: Exchange | None = None
         # The prefixes at which an application responded to GET, but not to OPTIONS.
         self._reached_prefixes: dict[str, None] = {}
         self._down_servers: set[str] = set()
         # The best OPTIONS request so far that gets the same response as GET.
-        self.fallback: Evidence | None = None
+        self.fallback: Exchange | None = None
 
-    async def search_on(self, server: str) -> ApplicationCheck:
+    async def search_server(self, server: str) -> ApplicationCheck:
         """Search ``server`` for requests that reach the application, and verify them on the other
         servers.
         """
         front = self._front_page = await self._probe(server, "GET", "/")
-        is_bare = front is not None and await self._is_web_server(server, "/", front)
-        pages = await self._follow_redirects(server, self._custom_path or "/")
-        self._is_static = bool(pages) and all(
-            [await self._is_web_server(server, *p) for p in pages]
+        is_static = front is not None and await self._from_web_server(server, "/", front)
+        redirect_chain = await self._follow_redirects(server, self._custom_path or "/")
+        self._is_static = bool(redirect_chain) and all(
+            [await self._from_web_server(server, *p) for p in redirect_chain]
         )
-        self._login = await self._find_login(server, pages)
-        self._has_other_api = not self._proxy.routes and await self._is_api_separate(server)
+        self._login = await self._find_login(server, redirect_chain)
+        self._has_separate_api = not self._proxy.routes and await self._is_api_separate(server)
         if self._custom_path:
-            get_check = await self._try_custom_path(server, pages)
+            get_check = await self._try_custom_path(server, redirect_chain)
         else:
             get_check = await self._find_health_path(server, HEALTH_PATHS)
-        if get_check is not None and is_bare and not is_cacheable(get_check.response):
-            needs_options = self._proxy.has_cache or _may_be_stored(get_check.response)
+        if get_check is not None and is_static and not is_cacheable(get_check.response):
+            needs_options = self._proxy.has_cache or _may_hit_cache(get_check.response)
             paths = [get_check.path] if needs_options else []
             return self.result(get_check, await self._find_options_path(server, paths, get_check))
-        if get_check is None and is_bare and front and front.status == 401 and not self._proxied:
+        if get_check is None and is_static and front and front.status == 401 and not self._prefixes:
             return self.result(self._fallback_health, None)  # The login covers the whole site.
         options = await self._find_options_path(server, self._options_paths(get_check), get_check)
         if get_check is None and options is None and not self._custom_path:
-            get_check, options = await self._search_prefixes(server, pages)
+            get_check, options = await self._search_prefixes(server, redirect_chain)
         return await self._best_check(server, get_check, options)
 
     async def _best_check(
-        self, server: str, get_check: Evidence | None, options: Evidence | None
+        self, server: str, get_check: Exchange | None, options: Exchange | None
     ) -> ApplicationCheck:
         """Build the check from the GET and OPTIONS requests found, or from weaker substitutes."""
         if options is not None and self._client.is_rate_limited:
@@ -450,16 +450,16 @@ class _ApplicationSearch:
         if options is None and get_check is not None and is_cacheable(get_check.response):
             get_check = await self._find_uncached_get(server, get_check.path) or get_check
         if options is None and get_check is None and not self._custom_path:
-            get_check = await self._find_last_resort(server)
-        is_reached = get_check is not None and not _may_be_cached(get_check)
-        options = options or (None if is_reached or self._client.is_rate_limited else self.fallback)
+            get_check = await self._find_last_resort_get(server)
+        hits_app = get_check is not None and not _may_be_cached(get_check)
+        options = options or (None if hits_app or self._client.is_rate_limited else self.fallback)
         # A response that may be fixed is still a better check than the web server's own page.
-        keeps_health = options is None or (options is self.fallback and options.path == "/")
-        check = self.result(get_check or (self._fallback_health if keeps_health else None), options)
-        return replace(check, may_be_cached=get_check is not None and not (options or is_reached))
+        use_fallback = options is None or (options is self.fallback and options.path == "/")
+        check = self.result(get_check or (self._fallback_health if use_fallback else None), options)
+        return replace(check, may_be_cached=get_check is not None and not (options or hits_app))
 
     def result(
-        self, get_check: Evidence | None, options: Evidence | None, obstacle: Obstacle | None = None
+        self, get_check: Exchange | None, options: Exchange | None, obstacle: Obstacle | None = None
     ) -> ApplicationCheck:
         """Return the chosen requests together with what the search has learned about the site."""
         options = None if self._client.is_rate_limited else options
@@ -476,22 +476,22 @@ class _ApplicationSearch:
             front_page=self._front_page,
             login=self._login,
             proxy=self._proxy,
-            has_other_api=self._has_other_api,
+            has_separate_api=self._has_separate_api,
         )
 
-    async def _find_login(self, server: str, pages: _RedirectChain) -> LoginSource | None:
-        """Return what demands a login on the way through ``pages``, unless requests get past it.
+    async def _find_login(self, server: str, redirect_chain: _RedirectChain) -> LoginSource | None:
+        """Return what demands a login on the way through ``redirect_chain``, unless requests get past it.
 
         A gateway does not know which pages exist, so it also demands a login for a missing one.
         """
-        for path, page in pages:
+        for path, page in redirect_chain:
             if not requires_login(page):
                 continue
-            if self._proxy.has_gateway or (page.status == 401 and is_web_server(page)):
+            if self._proxy.has_auth_gateway or (page.status == 401 and is_web_server(page)):
                 return "gateway"
-            missing = await self._probe(server, "GET", f"{path.rpartition('/')[0]}/{UNKNOWN_PAGE}")
-            if missing is None or (missing.status != 404 and requires_login(missing)):
-                if is_own_login(page, pages[-1][1]):
+            baseline = await self._probe(server, "GET", f"{path.rpartition('/')[0]}/{UNKNOWN_PAGE}")
+            if baseline is None or (baseline.status != 404 and requires_login(baseline)):
+                if is_application_login(page, redirect_chain[-1][1]):
                     return "page"
                 if page.status != 200 or not is_web_server(page):  # A static form blocks nothing.
                     return "gateway" if is_web_server(page) else "unknown"
@@ -499,30 +499,30 @@ class _ApplicationSearch:
 
     async def _is_api_separate(self, server: str) -> bool:
         """Return whether different software reports a missing page under / and under /api/."""
-        software = set()
+        software_names = set()
         for path in (self._random_path, _API + UNKNOWN_PAGE):
             page = await self._probe(server, "GET", path)
             if page is None or page.status >= 500 or is_web_server(page):
                 return False
-            software.add(software_of(page))
-        return len(software) > 1
+            software_names.add(server_software(page))
+        return len(software_names) > 1
 
-    async def _is_web_server(self, server: str, path: str, page: ClientResponse) -> bool:
+    async def _from_web_server(self, server: str, path: str, page: ClientResponse) -> bool:
         """Return whether ``page`` comes from the web server, which includes a file without an ETag.
 
         For such a file, the web server rejects OPTIONS with its own error page.
         """
         if is_web_server(page) or "last-modified" not in page.headers:
             return is_web_server(page)
-        options = await self._probe(server, "OPTIONS", path)
-        return options is not None and options.status == 405 and is_web_server(options)
+        response = await self._probe(server, "OPTIONS", path)
+        return response is not None and response.status == 405 and is_web_server(response)
 
     async def _get_from_application(self, server: str, path: str) -> ClientResponse | None:
         """Return the response to GET ``path``; None if it fails or comes from the web server."""
         page = await self._probe(server, "GET", path)
-        return None if page is None or await self._is_web_server(server, path, page) else page
+        return None if page is None or await self._from_web_server(server, path, page) else page
 
-    def _options_paths(self, get_check: Evidence | None) -> Sequence[str]:
+    def _options_paths(self, get_check: Exchange | None) -> Sequence[str]:
         """Return the paths at which to try OPTIONS, the best first.
 
         The pages and the API of a site are often two processes. Unless a cache evidently needs
@@ -534,7 +534,7 @@ class _ApplicationSearch:
             return paths
         if get_check is not None and get_check.path.startswith(_API):
             return "/", *paths
-        routes = _API_ROUTES if self._has_other_api else self._proxy.routes
+        routes = _API_ROUTES if self._has_separate_api else self._proxy.routes
         other_paths = unchecked_paths(routes, [get_check.path if get_check else "/"])
         return (_API + UNKNOWN_PAGE, *paths) if {_API, _API[:-1]} & set(other_paths) else paths
 
@@ -544,33 +544,33 @@ class _ApplicationSearch:
         while len(pages) <= REDIRECTS_MAX and (page := await self._probe(server, "GET", path)):
             pages.append((path, page))
             location = page.headers.get("location") if 300 <= page.status < 400 else None
-            target = location and same_origin_path(location, self._host, path)
-            if not target or not is_read_only(target):
+            target_path = location and same_origin_path(location, self._host, path)
+            if not target_path or not is_read_only(target_path):
                 break
-            path = target
+            path = target_path
         return pages
 
-    async def _try_custom_path(self, server: str, pages: _RedirectChain) -> Evidence | None:
+    async def _try_custom_path(self, server: str, pages: _RedirectChain) -> Exchange | None:
         """Return the first response to the operator's path, or to a redirect from that path, that
         does not come from the web server.
         """
         for path, page in pages:
-            if not await self._is_web_server(server, path, page):
+            if not await self._from_web_server(server, path, page):
                 is_constant = await self._is_constant(server, path, page)
                 is_constant = is_constant and not await self._is_forwarded(server, path, page)
                 if page.status in BAD_REQUEST_CODES:
-                    evidence = Evidence("GET", self._custom_path, page, may_be_fixed=is_constant)
-                    return evidence if self._client.is_rejection(server, page) else None
+                    exchange = Exchange("GET", self._custom_path, page, may_be_fixed=is_constant)
+                    return exchange if self._client.is_rejection(server, page) else None
                 if is_constant and not is_cache_hit(page):
                     self._obstacle = "constant"
                     return None
-                return Evidence("GET", self._custom_path, page)
+                return Exchange("GET", self._custom_path, page)
         self._obstacle = "not-application" if pages else self._obstacle
         return None
 
     async def _find_health_path(
         self, server: str, paths: Sequence[str], prefix: str = "/"
-    ) -> Evidence | None:
+    ) -> Exchange | None:
         front_page = await self._probe(server, "GET", prefix)
         control_path = self._random_path if prefix == "/" else prefix + UNKNOWN_PAGE
         control_page = await self._get_from_application(server, control_path)
@@ -578,20 +578,20 @@ class _ApplicationSearch:
             response = await self._probe(server, "GET", path)
             if response is None or not 200 <= response.status < 300:
                 continue
-            if is_catch_all(response, front_page, control_page) or await self._is_web_server(
+            if is_catch_all(response, front_page, control_page) or await self._from_web_server(
                 server, path, response
             ):
                 continue
             is_constant = await self._is_constant(server, path, response)
-            evidence = Evidence("GET", path, response, may_be_fixed=is_constant)
+            exchange = Exchange("GET", path, response, may_be_fixed=is_constant)
             if (is_constant and self._fallback_health) or not await self._try_on_all_servers(
-                evidence
+                exchange
             ):
                 continue
             if not is_constant:
-                return evidence
+                return exchange
             is_forwarded = not self._login and await self._is_forwarded(server, path, response)
-            self._fallback_health = evidence._replace(may_be_fixed=not is_forwarded)
+            self._fallback_health = exchange._replace(may_be_fixed=not is_forwarded)
         return None
 
     async def _is_constant(self, server: str, path: str, page: ClientResponse) -> bool:
@@ -602,17 +602,17 @@ class _ApplicationSearch:
         if path.partition("?")[0].endswith(".php") or has_application_headers(page):
             return False
         if page.status == 404 and any(
-            self._proxy.routes[p] and path.startswith(p) for p in self._proxied
+            self._proxy.routes[p] and path.startswith(p) for p in self._prefixes
         ):
             return False  # The web server's configuration names an upstream for this path.
-        options = await self._probe(server, "OPTIONS", path)
-        if options is not None and options.body and (page.status, options.status) == (404, 405):
-            return page.body == options.body  # One error_page may serve both statuses.
-        return is_same(page, options)
+        response = await self._probe(server, "OPTIONS", path)
+        if response is not None and response.body and (page.status, response.status) == (404, 405):
+            return page.body == response.body  # One error_page may serve both statuses.
+        return is_same(page, response)
 
     async def _find_options_path(
-        self, server: str, paths: Sequence[str], get_check: Evidence | None
-    ) -> Evidence | None:
+        self, server: str, paths: Sequence[str], get_check: Exchange | None
+    ) -> Exchange | None:
         for path in paths:
             # Send GET first, to skip static files: Apache's response to GET identifies it as the
             # web server, but its response to OPTIONS does not. GET also fills the cache, so that a
@@ -626,31 +626,31 @@ class _ApplicationSearch:
             is_rejection = response.status == 400 and self._client.is_rejection(server, response)
             if not (is_rejection or is_from_application(response)):
                 continue
-            evidence = Evidence("OPTIONS", path, response)
-            if not await self._rule_out_cache(server, evidence):
+            exchange = Exchange("OPTIONS", path, response)
+            if not await self._rule_out_cache(server, exchange):
                 continue
-            is_health = get_check is not None and path == get_check.path
-            if not is_health and await self._is_constant(server, path, page):
-                is_forwarded = await self._keep_as_fallback(server, evidence, page)
-                if is_forwarded and self._has_other_api:
-                    return evidence
-            elif await self._try_on_all_servers(evidence):
-                return evidence
+            is_health_path = get_check is not None and path == get_check.path
+            if not is_health_path and await self._is_constant(server, path, page):
+                is_forwarded = await self._keep_as_fallback(server, exchange, page)
+                if is_forwarded and self._has_separate_api:
+                    return exchange
+            elif await self._try_on_all_servers(exchange):
+                return exchange
         return None
 
-    async def _keep_as_fallback(self, server: str, options: Evidence, page: ClientResponse) -> bool:
+    async def _keep_as_fallback(self, server: str, request: Exchange, page: ClientResponse) -> bool:
         """Remember the OPTIONS request for a ``page`` that ignores the method, if it is the best.
 
         Returns whether it was kept, and evidently reaches an upstream.
         """
         if self.fallback is not None and not self.fallback.may_be_fixed:
             return False
-        is_forwarded = await self._is_forwarded(server, options.path, page)
-        if not is_forwarded and (self.fallback or await self._is_fixed(server, options.path, page)):
+        is_forwarded = await self._is_forwarded(server, request.path, page)
+        if not is_forwarded and (self.fallback or await self._is_fixed(server, request.path, page)):
             return False
-        if not await self._try_on_all_servers(options):
+        if not await self._try_on_all_servers(request):
             return False
-        self.fallback = options._replace(may_be_fixed=not is_forwarded)
+        self.fallback = request._replace(may_be_fixed=not is_forwarded)
         return is_forwarded
 
     async def _is_forwarded(self, server: str, path: str, page: ClientResponse) -> bool:
@@ -664,8 +664,8 @@ class _ApplicationSearch:
             return True
         if lacks_front_server_headers(page):
             # Traefik names no server in its own responses, which are a 404 and /ping.
-            is_like_front = front.status != 404 and software_of(front) == software_of(page)
-            return "server" in page.headers or is_like_front
+            matches_front = front.status != 404 and server_software(front) == server_software(page)
+            return "server" in page.headers or matches_front
         return is_nginx(page) and await self._ignores_extension(server, path, page)
 
     async def _ignores_extension(self, server: str, path: str, page: ClientResponse) -> bool:
@@ -688,91 +688,91 @@ class _ApplicationSearch:
             reply is not None and is_same(page, reply) and _media_type(reply) != _media_type(page)
         )
 
-    async def _rule_out_cache(self, server: str, evidence: Evidence) -> bool:
+    async def _rule_out_cache(self, server: str, exchange: Exchange) -> bool:
         """Return True if no cache answers a request. Record a cache hit as the obstacle."""
-        response = await self._client.repeat_cache_miss(server, evidence)
+        response = await self._client.repeat_cache_miss(server, exchange)
         if response is not None and is_cache_hit(response):
             self._obstacle = "cache"
             return False
         return response is not None
 
-    async def _search_prefixes(self, server: str, pages: _RedirectChain) -> _GetAndOptions:
+    async def _search_prefixes(self, server: str, pages: _RedirectChain) -> _GetAndOptionsChecks:
         """Return the GET and OPTIONS requests for the first prefix with an application."""
         if self._obstacle == "cache" and not self._is_static:
             return None, None  # The application is at the top level, and only the cache hides it.
-        references, files = await self._references(server, pages) if self._is_static else ([], [])
-        if script := await self._find_script(server, read_only_scripts(files)):
-            return None, script
+        references, files = await self._crawl_site(server, pages) if self._is_static else ([], [])
+        if script_check := await self._find_script_check(server, read_only_scripts(files)):
+            return None, script_check
         linked_prefixes = ranked_prefixes(references)[:PREFIXES_MAX]
-        landing_prefixes = [prefix for path, _ in pages for prefix in prefixes_of(path)][:1]
-        prefixes = [*landing_prefixes, *self._proxied, *linked_prefixes, *CONVENTIONAL_PREFIXES]
-        control = await self._get_from_application(server, self._random_path)
-        if control:
+        landing_prefixes = [prefix for path, _ in pages for prefix in safe_prefixes(path)][:1]
+        prefixes = [*landing_prefixes, *self._prefixes, *linked_prefixes, *CONVENTIONAL_PREFIXES]
+        control_page = await self._get_from_application(server, self._random_path)
+        if control_page:
             self._reached_prefixes["/"] = None
         for prefix in dict.fromkeys(prefixes):
             if self._client.request_counts[server] > REQUESTS_MAX - _LAST_RESORT_REQUESTS:
                 break
             # A web server redirects /api to /api/, and a well-known URI to the application.
             redirects = await self._follow_redirects(server, prefix)
-            app_pages = [hop for hop in redirects if not await self._is_web_server(server, *hop)]
+            app_pages = [hop for hop in redirects if not await self._from_web_server(server, *hop)]
             # Skip what the application at the top level returns for any unknown path.
-            if not app_pages or (control and app_pages[0][1].status == control.status):
+            if not app_pages or (control_page and app_pages[0][1].status == control_page.status):
                 continue
             path = app_pages[0][0]
-            root = path if path == prefix else next(prefixes_of(path), prefix)
-            get_check, options = await self._search_prefix(server, root)
-            if get_check or options:
-                return get_check, options
-            self._reached_prefixes[root] = None
-            if self.fallback is not None and self.fallback.path.startswith(root):
+            app_root = path if path == prefix else next(safe_prefixes(path), prefix)
+            get_check, options_check = await self._search_prefix(server, app_root)
+            if get_check or options_check:
+                return get_check, options_check
+            self._reached_prefixes[app_root] = None
+            if self.fallback is not None and self.fallback.path.startswith(app_root):
                 break
         return None, None
 
-    async def _search_prefix(self, server: str, root: str) -> _GetAndOptions:
-        """Return the GET and OPTIONS requests for the application at ``root``."""
-        if _is_page(root):
-            return None, await self._find_options_path(server, [root], None)
-        directory = f"{root.rstrip('/')}/"
+    async def _search_prefix(self, server: str, app_root: str) -> _GetAndOptionsChecks:
+        """Return the GET and OPTIONS requests for the application at ``app_root``."""
+        if _is_page(app_root):
+            return None, await self._find_options_path(server, [app_root], None)
+        directory = f"{app_root.rstrip('/')}/"
         health_paths = [directory + suffix for suffix in PREFIXED_HEALTH_PATHS]
         get_check = await self._find_health_path(server, health_paths, directory)
-        paths = [*([get_check.path] if get_check else []), root, directory + UNKNOWN_PAGE]
+        paths = [*([get_check.path] if get_check else []), app_root, directory + UNKNOWN_PAGE]
         return get_check, await self._find_options_path(server, paths, get_check)
 
-    async def _references(self, server: str, pages: _RedirectChain) -> tuple[list[str], list[str]]:
+    async def _crawl_site(self, server: str, pages: _RedirectChain) -> tuple[list[str], list[str]]:
         """Return the paths, and the files, that the site's static files refer to."""
-        base, page = pages[-1]
-        paths = referenced_paths(page.body, self._host, base)
-        files = quoted_file_paths(page.body, self._host, [base])
+        base_path, page = pages[-1]
+        paths = referenced_paths(page.body, self._host, base_path)
+        files = quoted_file_paths(page.body, self._host, [base_path])
         seeds = [*source_files(paths)[:SOURCE_FILES_MAX], "/robots.txt"]
-        read = {base}
+        seen = {base_path}
         for _ in range(len(seeds) + LINKED_FILES_MAX):
-            file = next((name for name in (*seeds, *linked_files(files)) if name not in read), None)
+            file = next((name for name in (*seeds, *linked_files(files)) if name not in seen), None)
             if file is None:
                 break
-            read.add(file)
-            source = await self._probe(server, "GET", file)
-            if source is not None and source.status == 200 and not is_same(source, page):
-                paths += referenced_paths(source.body, self._host, base)
-                files += quoted_file_paths(source.body, self._host, [base, file])
+            seen.add(file)
+            response = await self._probe(server, "GET", file)
+            if response is not None and response.status == 200 and not is_same(response, page):
+                paths += referenced_paths(response.body, self._host, base_path)
+                files += quoted_file_paths(response.body, self._host, [base_path, file])
         return paths, files
 
-    async def _find_script(self, server: str, scripts: Sequence[str]) -> Evidence | None:
-        """Return an OPTIONS request that runs one of the server-side ``scripts``."""
-        for path in scripts[:SCRIPTS_MAX]:
+    async def _find_script_check(self, server: str, script_paths: Sequence[str]) -> Exchange | None:
+        """Return an OPTIONS request that runs one of the server-side ``script_paths``."""
+        for path in script_paths[:SCRIPTS_MAX]:
             response = await self._probe(server, "OPTIONS", path)
             if response is None or not is_script_output(response, None):
                 continue
             missing_path = f"{path.rpartition('/')[0]}/{UNKNOWN_PAGE}.{path.rpartition('.')[2]}"
-            evidence = Evidence("OPTIONS", path, response)
+            exchange = Exchange("OPTIONS", path, response)
             if (
                 is_script_output(response, await self._probe(server, "OPTIONS", missing_path))
-                and await self._rule_out_cache(server, evidence)
-                and await self._try_on_all_servers(evidence)
+                and await self._rule_out_cache(server, exchange)
+                and await self._try_on_all_servers(exchange)
             ):
-                return evidence
+                return exchange
         return None
 
-    async def _find_last_resort(self, server: str) -> Evidence | None:
+    async def _find_last_resort_get(self, server: str) -> Exchange | None:
         """Return a GET request that reaches the application although no OPTIONS request does."""
         paths = ["/"]
         for root in self._reached_prefixes:
@@ -787,47 +787,47 @@ class _ApplicationSearch:
         for path in paths:
             if path != "/" and self.fallback is not None:
                 break
-            if evidence := await self._find_uncached_get(server, path):
-                return evidence
+            if get_check := await self._find_uncached_get(server, path):
+                return get_check
         return None
 
-    async def _find_uncached_get(self, server: str, path: str) -> Evidence | None:
+    async def _find_uncached_get(self, server: str, path: str) -> Exchange | None:
         """Return a GET request for ``path`` that the application answers and no cache does, with a
         unique query if the page may be stored.
         """
         page = await self._get_from_application(server, path)
         if page is None:
             return None
-        is_dynamic = is_cacheable(page) or forbids_caching(page)
-        if not is_dynamic and await self._is_constant(server, path, page):
+        has_cache_headers = is_cacheable(page) or forbids_caching(page)
+        if not has_cache_headers and await self._is_constant(server, path, page):
             return None
         if page.status == 404 and await self._is_fixed(server, path, page):
             return None
-        for target in (path, with_unique_query(path))[not forbids_caching(page) :]:
-            pages = await self._follow_redirects(server, target)
-            if not pages or is_web_server(first_page := pages[0][1]):
+        for target_path in (path, with_unique_query(path))[not forbids_caching(page) :]:
+            redirect_chain = await self._follow_redirects(server, target_path)
+            if not redirect_chain or is_web_server(first_page := redirect_chain[0][1]):
                 continue
-            status = pages[-1][1].status
-            is_missing = status == first_page.status == 404 and UNKNOWN_PAGE in path
+            status = redirect_chain[-1][1].status
+            is_not_found = status == first_page.status == 404 and UNKNOWN_PAGE in path
             is_rejection = self._client.is_rejection(server, first_page)
-            if not (200 <= status < 300 or status == 401 or is_missing or is_rejection):
+            if not (200 <= status < 300 or status == 401 or is_not_found or is_rejection):
                 continue
-            if not await self._rule_out_cache(server, Evidence("GET", target, first_page)):
+            if not await self._rule_out_cache(server, Exchange("GET", target_path, first_page)):
                 continue
-            may_be_fixed = is_missing and not (
+            may_be_fixed = is_not_found and not (
                 has_application_headers(first_page) or await self._is_forwarded(server, path, page)
             )
-            evidence = Evidence("GET", target, first_page, may_be_fixed)
-            if await self._try_on_all_servers(evidence):
-                return evidence
+            exchange = Exchange("GET", target_path, first_page, may_be_fixed)
+            if await self._try_on_all_servers(exchange):
+                return exchange
         return None
 
-    async def _try_on_all_servers(self, evidence: Evidence) -> bool:
+    async def _try_on_all_servers(self, exchange: Exchange) -> bool:
         """Send a request to every server, and return whether it works on all that are up.
 
         Records the servers that are down if it does, and the obstacle if it does not.
         """
-        differing_servers, down_servers = await self._client.compare_servers(evidence)
+        differing_servers, down_servers = await self._client.compare_servers(exchange)
         if differing_servers:
             self._obstacle = "servers-differ"
         else:
@@ -835,22 +835,22 @@ class _ApplicationSearch:
         return not differing_servers
 
 
-def _status(response: ClientResponse | Failure) -> int:
+def _status(response: ClientResponse | SendError) -> int:
     return response.status if isinstance(response, ClientResponse) else 0
 
 
-def _is_outage(response: ClientResponse | Failure) -> bool:
-    return response == "timeout" or _status(response) in _GATEWAY_ERRORS
+def _is_outage(response: ClientResponse | SendError) -> bool:
+    return response == "timeout" or _status(response) in _GATEWAY_ERROR_CODES
 
 
-def _may_be_cached(evidence: Evidence) -> bool:
-    is_safe = has_unique_query(evidence.path) or forbids_caching(evidence.response)
-    return is_cache_hit(evidence.response) or not is_safe
+def _may_be_cached(exchange: Exchange) -> bool:
+    bypasses_cache = has_unique_query(exchange.path) or forbids_caching(exchange.response)
+    return is_cache_hit(exchange.response) or not bypasses_cache
 
 
-def _may_be_stored(page: ClientResponse, *, needs_sign: bool = False) -> bool:
+def _may_hit_cache(page: ClientResponse, *, needs_header: bool = False) -> bool:
     """Return whether a cache may answer a GET request. nginx's cache shows no sign of itself."""
-    return is_cacheable(page) or (is_nginx(page) and not needs_sign and not forbids_caching(page))
+    return is_cacheable(page) or (is_nginx(page) and not needs_header and not forbids_caching(page))
 
 
 def _is_page(prefix: str) -> bool:
@@ -862,14 +862,14 @@ def _media_type(response: ClientResponse) -> str:
     return response.headers.get("content-type", "")
 
 
-def _matches_evidence(response: ClientResponse | Failure, evidence: Evidence) -> bool:
-    """Return whether the request in ``evidence``, when sent to another server, got a ``response``
+def _matches_evidence(response: ClientResponse | SendError, exchange: Exchange) -> bool:
+    """Return whether the request in ``exchange``, when sent to another server, got a ``response``
     that also comes from the application.
     """
     if not isinstance(response, ClientResponse):
         return False
-    if evidence.method == "OPTIONS":
-        is_rejection = response.status == evidence.response.status == 400
+    if exchange.method == "OPTIONS":
+        is_rejection = response.status == exchange.response.status == 400
         return is_from_application(response) or (is_rejection and not is_web_server(response))
-    is_expected = 200 <= response.status < 300 or response.status == evidence.response.status
+    is_expected = 200 <= response.status < 300 or response.status == exchange.response.status
     return is_expected and not is_web_server(response)

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from dnslb.advice.response_origin import LOGIN_ADVICE
 from dnslb.api.text import join_limited
 from dnslb.cli.init.probes.app_response_detection import is_cache_hit
-from dnslb.cli.init.probes.application_check import ApplicationCheck, Evidence, Obstacle
+from dnslb.cli.init.probes.application_check import ApplicationCheck, Exchange, Obstacle
 from dnslb.model.checks.response_origin import passed_through_cache
 from dnslb.net.http.cache_busting import QUERY_PARAM, has_unique_query
 
@@ -32,9 +32,9 @@ _CUSTOM_PATH_OBSTACLES = ("rate-limit", "not-application", "constant")
 
 def describe_requests(app_check: ApplicationCheck) -> str:
     """Return the chosen requests and their responses, without any conclusion from them."""
-    if not app_check.requests:
+    if not app_check.chosen_requests:
         return f"The check sends GET {app_check.custom_path or '/'}"
-    text = f"The check sends {', and '.join(map(_describe_exchange, app_check.requests))}"
+    text = f"The check sends {', and '.join(map(_describe_exchange, app_check.chosen_requests))}"
     if app_check.login == "page" and app_check.is_behind_login:
         text += ". It does not log in, so it covers only the process that serves the login page"
     return text
@@ -57,12 +57,12 @@ def application_warnings(app_check: ApplicationCheck) -> Iterator[str]:
             "whose application has failed may stay in DNS. Make its error_page keep the status"
         )
     if app_check.unchecked_routes:
-        paths = join_limited(app_check.unchecked_routes, PATHS_SHOWN_MAX)
-        intro = "A web server on this machine forwards"
-        if app_check.has_other_api:
-            intro = "The response headers name other software for"
+        paths_text = join_limited(app_check.unchecked_routes, PATHS_SHOWN_MAX)
+        message_prefix = "A web server on this machine forwards"
+        if app_check.has_separate_api:
+            message_prefix = "The response headers name other software for"
         yield (
-            f"{intro} {paths}, "
+            f"{message_prefix} {paths_text}, "
             "which dnslb does not check. If a separate process serves such a path, the server "
             "stays in DNS when that process fails. To check it too, see Several upstreams in "
             "docs/guides/health-checks.md"
@@ -81,12 +81,12 @@ def _unreached_reason(check: ApplicationCheck) -> str:
             "Even a page that does not exist asks for a login. Unless the application does that "
             f"itself, a server whose application has failed would stay in DNS: {LOGIN_ADVICE}"
         )
-    if not check.requests:
+    if not check.chosen_requests:
         return _describe_failed_search(check)
     if check.obstacle == "not-application":
         return _OBSTACLE_ADVICE[check.obstacle]
-    if all(request.may_be_fixed for request in check.requests):
-        req = check.requests[0]
+    if all(request.may_be_fixed for request in check.chosen_requests):
+        req = check.chosen_requests[0]
         return (
             f"The response to {req.method} {req.path} has no sign of an application, and may be a "
             f"fixed one of the web server. If it is, {_SET_PATH}"
@@ -121,7 +121,7 @@ def application_notes(app_check: ApplicationCheck) -> Iterator[str]:
     if app_check.options is not None:
         yield "Most caches forward OPTIONS. Any status below 500, and 501, counts as healthy"
     is_front_page = get_check is None or get_check.path.partition("?")[0] == "/"
-    if app_check.requests and is_front_page and not app_check.custom_path:
+    if app_check.chosen_requests and is_front_page and not app_check.custom_path:
         yield f"To detect failures such as a lost database, {_SET_PATH}"
     if app_check.is_rate_limited:
         yield "The settings rise = 1 and hold = false keep the checks within the rate limit"
@@ -157,9 +157,9 @@ def _describe_failed_search(check: ApplicationCheck) -> str:
     return f"{text}. {_OBSTACLE_ADVICE[check.obstacle]}"
 
 
-def _describe_exchange(evidence: Evidence) -> str:
-    media_type = evidence.response.headers.get("content-type", "").partition(";")[0].strip()
+def _describe_exchange(exchange: Exchange) -> str:
+    media_type = exchange.response.headers.get("content-type", "").partition(";")[0].strip()
     type_suffix = f", {media_type[:40]}" if media_type and media_type.isprintable() else ""
-    if evidence.method == "OPTIONS" and evidence.response.status >= 400:
+    if exchange.method == "OPTIONS" and exchange.response.status >= 400:
         type_suffix += "; this status counts as healthy"
-    return f"{evidence.method} {evidence.path} (returns {evidence.response.status}{type_suffix})"
+    return f"{exchange.method} {exchange.path} (returns {exchange.response.status}{type_suffix})"

@@ -17,17 +17,17 @@ from typing import NamedTuple
 
 FILES_MAX = 500
 FILE_BYTES_MAX = 1024 * 1024
-_COMMENT = re.compile(r"(?:^|(?<=\s))#.*", re.MULTILINE)
-_INCLUDE = re.compile(
+_COMMENT_PATTERN = re.compile(r"(?:^|(?<=\s))#.*", re.MULTILINE)
+_INCLUDE_PATTERN = re.compile(
     r"""\b(?:include|includeoptional|import)[ \t]+["']?([^\s;"']+)["']?""",
     re.IGNORECASE,
 )
-_NGINX_TOKEN = re.compile(r""""[^"]*"|'[^']*'|[{};]|[^\s{};]+""")
+_NGINX_TOKEN_PATTERN = re.compile(r""""[^"]*"|'[^']*'|[{};]|[^\s{};]+""")
 _URL_PATH = re.compile(r"\A(\w+://(?!unix:)[^/$]+).*")
 _LITERAL_PREFIX_PATTERN = re.compile(r"\^?(/[\w./-]*)(?:\((?:\?:)?([\w./|-]+)\))?", re.ASCII)
-_ANY_PHP_SCRIPT = re.compile(r"(?!\^?/[\w-]+/).*\\\.php")
-_CADDY_MATCHER = re.compile(r"(@\S+)\s+(?:\{[^}]*?)?\bpath((?:[ \t]+/\S*)+)")
-_APACHE_ROUTES = re.compile(
+_PHP_LOCATION_PATTERN = re.compile(r"(?!\^?/[\w-]+/).*\\\.php")
+_CADDY_MATCHER_RE = re.compile(r"(@\S+)\s+(?:\{[^}]*?)?\bpath((?:[ \t]+/\S*)+)")
+_APACHE_ROUTE_RE = re.compile(
     r"""^[ \t]*(?:ProxyPass(?:Match)?|(?:WSGI)?ScriptAlias|JkMount|<Location(?:Match)?"""
     r"""|RewriteRule(?=.*[\[,]P[,\]]))[ \t]+"?([^\s">]+)(?!.*!$)"""
     r"""(?:"?(?:>[^<]*?ProxyPass)?[ \t]+"?\w+://([^\s/"$]+))?""",
@@ -42,19 +42,19 @@ _CACHE_DIRECTIVE = re.compile(
 )
 _AUTH_DIRECTIVE = re.compile(r"\b(?:auth_request|forward_auth)\s+(?!off\b)")
 _MASKED_502_PATTERN = re.compile(r"\berror_page\s[\d\s]*\b502\s[\d\s]*=(?:[23]\d\d|\s+/\S+\.html)")
-_FIXED_RESPONSE = re.compile(
+_FIXED_RESPONSE_RE = re.compile(
     r"\breturn\s+(?:2\d\d|[45]\d\d\s+[^\s;])|\b(?:respond|redir|js_content|monitor-uri)\b"
     r"|_by_lua|\bErrorDocument\s|\bhttp-request\s+return\b"
 )
 
 
-class LocalProxy(NamedTuple):
+class ProxyConfig(NamedTuple):
     """What the web servers on this machine are configured to do for one site."""
 
     routes: Mapping[str, str] = {}
     """The upstream of each forwarded path; "" if it is not known."""
     has_cache: bool = False
-    has_gateway: bool = False
+    has_auth_gateway: bool = False
     """Whether another service has to authorize requests."""
     hides_errors: bool = False
     """Whether status 502 is replaced with a success or a redirect."""
@@ -63,93 +63,93 @@ class LocalProxy(NamedTuple):
 
     def forwards(self, path: str) -> bool:
         """Return whether ``path`` has an upstream, and cannot get a fixed response instead."""
-        return not self.may_answer_directly and bool(self.routes.get(_route_of(self.routes, path)))
+        return not self.may_answer_directly and bool(self.routes.get(_route_for(self.routes, path)))
 
 
-NO_PROXY = LocalProxy()
+NO_PROXY = ProxyConfig()
 
 
 class _Site(NamedTuple):
     """A part of a web server's configuration: a virtual host, or else the whole configuration."""
 
-    names: str
+    hostnames_text: str
     """Text that contains the site's host names."""
     routes: Mapping[str, str]
     """The upstream of each forwarded path prefix or regular expression; "" if it is not known."""
     text: str
 
 
-def _nginx_sites(text: str) -> Iterator[_Site]:
+def _parse_nginx_sites(text: str) -> Iterator[_Site]:
     for server in re.split(r"\bserver\s*\{", text)[1:]:
         routes: dict[str, str] = {}
-        blocks: list[str] = []
-        words: list[str] = []
-        for token in _NGINX_TOKEN.findall(server):
+        location_stack: list[str] = []
+        directive: list[str] = []
+        for token in _NGINX_TOKEN_PATTERN.findall(server):
             if token == "{":
-                blocks.append(words[-1] if words[:1] == ["location"] else "")
+                location_stack.append(directive[-1] if directive[:1] == ["location"] else "")
             elif token == "}":
-                del blocks[-1:]
+                del location_stack[-1:]
             elif token != ";":
-                words.append(token.strip("\"'"))
+                directive.append(token.strip("\"'"))
                 continue
-            elif len(words) > 1 and words[0].endswith("_pass") and any(blocks):
-                location = [block for block in blocks if block][-1]
-                upstream = _URL_PATH.sub(r"\1", words[1])
+            elif len(directive) > 1 and directive[0].endswith("_pass") and any(location_stack):
+                location = [block for block in location_stack if block][-1]
+                upstream = _URL_PATH.sub(r"\1", directive[1])
                 # These locations usually receive whatever is not a file, through try_files.
-                if location.startswith("@") or _ANY_PHP_SCRIPT.match(location):
+                if location.startswith("@") or _PHP_LOCATION_PATTERN.match(location):
                     routes.setdefault("/", upstream)
                 else:
                     routes[location] = upstream
-            words = []
+            directive = []
         yield _Site(" ".join(re.findall(r"\bserver_name\s([^;]*)", server)), routes, server)
 
 
-def _caddy_sites(text: str) -> Iterator[_Site]:
+def _parse_caddy_sites(text: str) -> Iterator[_Site]:
     for site in re.split(r"^\}", text, flags=re.MULTILINE):
-        yield _Site(site, _caddy_routes(site), site)
+        yield _Site(site, _parse_caddy_routes(site), site)
 
 
-def _caddy_routes(site: str) -> dict[str, str]:
-    matchers = dict(_CADDY_MATCHER.findall(site))
+def _parse_caddy_routes(site_config: str) -> dict[str, str]:
+    matcher_paths = dict(_CADDY_MATCHER_RE.findall(site_config))
     routes: dict[str, str] = {}
-    blocks = [["/"]]  # the paths to which each open block applies
-    for directive, *words in filter(None, map(str.split, site.splitlines())):
-        matcher = words.pop(0) if words and words[0][0] in "/@*" else ""
-        own_paths = [matcher] if matcher.startswith("/") else matchers.get(matcher, "").split()
-        paths = own_paths or blocks[-1]
+    path_stack = [["/"]]  # the paths to which each open block applies
+    for directive, *args in filter(None, map(str.split, site_config.splitlines())):
+        matcher = args.pop(0) if args and args[0][0] in "/@*" else ""
+        own_paths = [matcher] if matcher.startswith("/") else matcher_paths.get(matcher, "").split()
+        paths = own_paths or path_stack[-1]
         if directive in ("reverse_proxy", "php_fastcgi"):
-            routes |= dict.fromkeys(paths, " ".join(words).removesuffix("{").strip())
+            routes |= dict.fromkeys(paths, " ".join(args).removesuffix("{").strip())
         elif directive in ("handle", "handle_path", "route"):
             routes |= {path: routes.get(path, "") for path in own_paths}  # It may import a proxy.
         elif directive in ("file_server", "respond", "redir", "error", "abort"):
             routes = {path: dest for path, dest in routes.items() if dest or path not in paths}
-        if words[-1:] == ["{"]:
-            blocks.append(paths)
-        elif directive == "}" and blocks[1:]:
-            blocks.pop()
+        if args[-1:] == ["{"]:
+            path_stack.append(paths)
+        elif directive == "}" and path_stack[1:]:
+            path_stack.pop()
     return routes
 
 
-def _apache_sites(text: str) -> Iterator[_Site]:
+def _parse_apache_sites(text: str) -> Iterator[_Site]:
     for site in re.split(r"</VirtualHost>", text, flags=re.IGNORECASE):
         # Debian's stock configuration has a ScriptAlias in an <IfDefine> that is usually false.
         config = re.sub(r"(?s)<IfDefine ENABLE_USR_LIB_CGI_BIN>.*?</IfDefine>", "", site)
-        yield _Site(site, dict(_APACHE_ROUTES.findall(_APACHE_LOCAL_BLOCK.sub("", config))), site)
+        yield _Site(site, dict(_APACHE_ROUTE_RE.findall(_APACHE_LOCAL_BLOCK.sub("", config))), site)
 
 
-def _haproxy_sites(text: str) -> Iterator[_Site]:
+def _parse_haproxy_sites(text: str) -> Iterator[_Site]:
     yield _Site(text, dict.fromkeys(" ".join(_HAPROXY_PATHS.findall(text)).split(), ""), text)
 
 
 class _WebServer(NamedTuple):
     """A web server program, and how to find and read its configuration."""
 
-    command: str
+    command_pattern: str
     """A regular expression for the start of the process's command line."""
-    flag: str
+    config_flag_pattern: str
     """A regular expression for the flag that selects another configuration."""
     default_config_paths: tuple[str, ...]
-    sites: Callable[[str], Iterator[_Site]]
+    parse_sites: Callable[[str], Iterator[_Site]]
 
 
 _WEB_SERVERS = (
@@ -161,9 +161,9 @@ _WEB_SERVERS = (
             "/usr/local/nginx/conf/nginx.conf",
             "/usr/local/openresty/nginx/conf/nginx.conf",
         ),
-        _nginx_sites,
+        _parse_nginx_sites,
     ),
-    _WebServer(r"(\S*/)?caddy ", "--?config|-c", ("Caddyfile",), _caddy_sites),
+    _WebServer(r"(\S*/)?caddy ", "--?config|-c", ("Caddyfile",), _parse_caddy_sites),
     _WebServer(
         r"(\S*/)?(apache2|httpd) ",
         "-f",
@@ -172,90 +172,90 @@ _WEB_SERVERS = (
             "/etc/httpd/conf/httpd.conf",
             "/usr/local/apache2/conf/httpd.conf",
         ),
-        _apache_sites,
+        _parse_apache_sites,
     ),
-    _WebServer(r"(\S*/)?haproxy ", "-f", ("/etc/haproxy/haproxy.cfg",), _haproxy_sites),
+    _WebServer(r"(\S*/)?haproxy ", "-f", ("/etc/haproxy/haproxy.cfg",), _parse_haproxy_sites),
 )
 
 
-def read_local_proxy(host: str, proc: Path = Path("/proc")) -> LocalProxy:
+def read_local_proxy(host: str, proc_dir: Path = Path("/proc")) -> ProxyConfig:
     """Return what local web servers do for ``host``, or for any name if none mentions ``host``."""
     sites: list[_Site] = []
     seen_configs: set[str] = set()
-    for process in sorted(proc.glob("[0-9]*")):
+    for process_dir in sorted(proc_dir.glob("[0-9]*")):
         try:
-            command = os.fsdecode((process / "cmdline").read_bytes()).replace("\0", " ")
+            command = os.fsdecode((process_dir / "cmdline").read_bytes()).replace("\0", " ")
         except OSError:
             continue  # the process has exited
         for server in _WEB_SERVERS:
-            if re.match(server.command, command):
-                config_args = re.findall(rf" (?:{server.flag})[ =](\S+)", command)
+            if re.match(server.command_pattern, command):
+                config_args = re.findall(rf" (?:{server.config_flag_pattern})[ =](\S+)", command)
                 for name in config_args or server.default_config_paths:
-                    if (text := _read_configuration(process, name)) not in seen_configs:
+                    if (text := _read_configuration(process_dir, name)) not in seen_configs:
                         seen_configs.add(text)
-                        sites += server.sites(text)
+                        sites += server.parse_sites(text)
     host_pattern = re.compile(rf"(?<![\w.-]){re.escape(host)}(?![\w.-])", re.IGNORECASE)
-    matching_sites = [site for site in sites if host_pattern.search(site.names)]
+    matching_sites = [site for site in sites if host_pattern.search(site.hostnames_text)]
     sites = matching_sites or sites
     routes: dict[str, str] = {}
     for pattern, upstream in (route for site in sites for route in site.routes.items()):
         for path in _literal_paths(pattern):
             routes.setdefault(path, upstream)
     text = "\n".join(site.text for site in sites)
-    return LocalProxy(
+    return ProxyConfig(
         routes,
         has_cache=bool(_CACHE_DIRECTIVE.search(text)),
-        has_gateway=bool(_AUTH_DIRECTIVE.search(text)),
+        has_auth_gateway=bool(_AUTH_DIRECTIVE.search(text)),
         hides_errors=bool(_MASKED_502_PATTERN.search(text)),
-        may_answer_directly=not matching_sites or bool(_FIXED_RESPONSE.search(text)),
+        may_answer_directly=not matching_sites or bool(_FIXED_RESPONSE_RE.search(text)),
     )
 
 
 def unchecked_paths(routes: Mapping[str, str], checked_paths: Iterable[str]) -> tuple[str, ...]:
     """Return the forwarded paths whose upstream may receive no request for ``checked_paths``."""
-    used = {_route_of(routes, path) for path in checked_paths}
-    upstreams = {routes.get(path) for path in used} - {""}
-    return tuple(path for path in routes if path not in used and routes[path] not in upstreams)
+    prefixes = {_route_for(routes, path) for path in checked_paths}
+    upstreams = {routes.get(path) for path in prefixes} - {""}
+    return tuple(path for path in routes if path not in prefixes and routes[path] not in upstreams)
 
 
-def _route_of(routes: Mapping[str, str], path: str) -> str:
+def _route_for(routes: Mapping[str, str], path: str) -> str:
     return max(filter(path.startswith, routes), key=len, default="")
 
 
 def _literal_paths(pattern: str) -> Iterator[str]:
     """Yield the paths with which a pattern such as ``/api/*`` or ``^/(api|auth)/`` starts."""
     if match := _LITERAL_PREFIX_PATTERN.match(pattern):
-        slash = "/" if pattern[match.end() :].startswith("/") else ""
-        for word in (match[2] or "").split("|"):
-            yield f"{match[1]}{word}{slash}".rstrip(".")
+        trailing_slash = "/" if pattern[match.end() :].startswith("/") else ""
+        for alternative in (match[2] or "").split("|"):
+            yield f"{match[1]}{alternative}{trailing_slash}".rstrip(".")
 
 
-def _read_configuration(process: Path, name: str) -> str:
+def _read_configuration(pid_dir: Path, name: str) -> str:
     """Return a configuration without comments, and with the included files in place."""
     # A process in a container has its own root directory, which only its owner and root can read.
-    root = f"{process}/root" if os.path.isdir(process / "root") else ""
-    main = f"{root}{name}" if name.startswith("/") else f"{process}/cwd/{name}"
-    directory = os.path.dirname(main)
+    root = f"{pid_dir}/root" if os.path.isdir(pid_dir / "root") else ""
+    main_file = f"{root}{name}" if name.startswith("/") else f"{pid_dir}/cwd/{name}"
+    directory = os.path.dirname(main_file)
     # Also resolve relative includes against the parent directory: on Red Hat, Apache's main file is
     # in conf/, but its includes are relative to the directory above.
     bases = (directory, os.path.dirname(directory))
     files_left = FILES_MAX
 
-    def include(match: re.Match[str], parents: tuple[str, ...]) -> str:
+    def expand_include(match: re.Match[str], parents: tuple[str, ...]) -> str:
         patterns = [root + match[1]] if match[1][0] == "/" else [f"{b}/{match[1]}" for b in bases]
         files = next(filter(None, map(glob.glob, patterns)), [])
-        return "\n".join(read(file, parents) for file in sorted(files))
+        return "\n".join(read_expanded(file, parents) for file in sorted(files))
 
-    def read(file: str, parents: tuple[str, ...]) -> str:
+    def read_expanded(file: str, parents: tuple[str, ...]) -> str:
         nonlocal files_left
         if files_left <= 0 or file in parents or len(parents) > 8 or not os.path.isfile(file):
             return ""
         files_left -= 1
         try:
             with open(file, encoding="utf-8", errors="replace") as stream:
-                text = _COMMENT.sub("", stream.read(FILE_BYTES_MAX))
+                text = _COMMENT_PATTERN.sub("", stream.read(FILE_BYTES_MAX))
         except OSError:
             return ""
-        return _INCLUDE.sub(lambda match: include(match, (*parents, file)), text)
+        return _INCLUDE_PATTERN.sub(lambda match: expand_include(match, (*parents, file)), text)
 
-    return read(main, ())
+    return read_expanded(main_file, ())

@@ -13,9 +13,9 @@ from dnslb.model.checks.monitor import END_OF_INPUT
 from dnslb.sources.prober.checks.diagnosis.service_detection import ResponseSample
 from dnslb.sources.prober.checks.services import mqtt, mysql, postgres
 
-QUIET_INTERVAL_S = 10
-QUIET_TIMEOUT_S = 3
-"""The timeout of checks that run every `QUIET_INTERVAL_S`.
+SLOW_CHECK_INTERVAL_S = 10
+SLOW_CHECK_TIMEOUT_S = 3
+"""The timeout of checks that run every `SLOW_CHECK_INTERVAL_S`.
 
 It allows for servers that look up the client's host name before they send their greeting.
 """
@@ -24,7 +24,7 @@ EXEC_ADVICE = 'use an exec check, such as "exec://ADDRESS/PATH/TO/PLUGIN {host}"
 UDP_ADVICE = f"For a UDP service other than DNS, {EXEC_ADVICE}"
 LOGGED_NOTE = "the server logs each check"
 MAY_LOG_NOTE = "the server may log each check"
-_PROXY_GREETING = re.compile(rb"(220 \S+ ESMTP|\* OK IMAP4|\+OK POP3) ready( <\S+>)?\r\n")
+_PROXY_GREETING_PATTERN = re.compile(rb"(220 \S+ ESMTP|\* OK IMAP4|\+OK POP3) ready( <\S+>)?\r\n")
 _MAIL_PROXY_WARNING = (
     "The greeting matches that of nginx's mail proxy, which also sends it while the mail server "
     "behind it is down; to detect that, use an exec check that logs in"
@@ -37,7 +37,7 @@ class ServiceCheck:
     """The check that ``dnslb init`` writes for a service."""
 
     scheme: str
-    method: str
+    summary: str
     """What the check does, as a phrase that follows "checking port 25"."""
     slow_reason: str = ""
     """The reason for a longer interval, as a clause; "" keeps the default interval."""
@@ -48,7 +48,7 @@ class ServiceCheck:
     host_header: str = ""
     expect: tuple[int, ...] = ()
     """The status ranges that an HTTP check accepts; empty for any 2xx."""
-    application: ApplicationCheck | None = None
+    app_check: ApplicationCheck | None = None
     """The one request of an HTTP check, and what the search for it has shown."""
     warning: str = ""
     """A warning about failures that the check misses, then after "; " what to do about it."""
@@ -60,13 +60,13 @@ class ServiceCheck:
     """Whether the check is a fallback for servers whose protocol was not detected."""
 
     @property
-    def keys(self) -> dict[str, object]:
+    def settings(self) -> dict[str, object]:
         """The keys that the load balancer needs besides its endpoints."""
-        app_check = self.application or ApplicationCheck()
-        keys = {
-            "interval": self.slow_reason and QUIET_INTERVAL_S,
+        app_check = self.app_check or ApplicationCheck()
+        settings = {
+            "interval": self.slow_reason and SLOW_CHECK_INTERVAL_S,
             # Without a timeout, an SMTP check waits for a greeting that is delayed on purpose.
-            "timeout": self.slow_reason and self.scheme != "smtp" and QUIET_TIMEOUT_S,
+            "timeout": self.slow_reason and self.scheme != "smtp" and SLOW_CHECK_TIMEOUT_S,
             "send": self.send,
             "expect-text": self.expect_text,
             "server-name": self.server_name,
@@ -74,7 +74,7 @@ class ServiceCheck:
             "method": app_check.options and "OPTIONS",
             "expect": list(self.expect),
         }
-        return {key: value for key, value in keys.items() if value} | app_check.rate_limit_keys
+        return {key: value for key, value in settings.items() if value} | app_check.rate_limit_keys
 
     def url(self, address: str, port: int) -> str:
         return f"{self.scheme}://{f'[{address}]' if ':' in address else address}:{port}{self.path}"
@@ -83,13 +83,13 @@ class ServiceCheck:
         """Return what is checked, or why nothing is. ``port_reason`` explains the port choice."""
         if not self.is_usable:
             return self.warning
-        interval_note = f" every {QUIET_INTERVAL_S} s" if self.slow_reason else ""
+        interval_note = f" every {SLOW_CHECK_INTERVAL_S} s" if self.slow_reason else ""
         generic_note = ", because its protocol was not detected" if self.is_generic else ""
-        summary = f"checking port {port}{interval_note} {self.method}{generic_note}"
+        summary = f"checking port {port}{interval_note} {self.summary}{generic_note}"
         return ". ".join(filter(None, (summary, port_reason)))
 
 
-CONNECT = ServiceCheck(
+TCP_CHECK = ServiceCheck(
     "tcp",
     "by connecting",
     warning="Only the port is checked, so a hung server, or a failed one behind a proxy, would "
@@ -114,7 +114,7 @@ HALF_CLOSE_CHECK = ServiceCheck(
     warning="dnslb recognized no response from the service, so a failed server behind a proxy "
     f"would stay in DNS; {_EXCHANGE_ADVICE}",
 )
-TLS = ServiceCheck(
+TLS_CHECK = ServiceCheck(
     "tls",
     "with a TLS handshake",
     MAY_LOG_NOTE,
@@ -145,7 +145,7 @@ _REFUSED_MYSQL_CHECK = replace(
     warning="If the login is rejected, a hung server (or a failed one behind a proxy) stays in "
     f"DNS for up to 5 minutes; {MYSQL_LOGIN_ADVICE}",
 )
-_MYSQL_WITH_ERROR = replace(
+_MYSQL_LOGIN_ERROR_CHECK = replace(
     _MYSQL_CHECK,
     warning="The login ends with an error that an account does not resolve, such as a demand for "
     "TLS, so a hung server stays in DNS for up to 5 minutes; an exec check can log in fully",
@@ -156,7 +156,7 @@ _POOLED_MYSQL_CHECK = replace(
     "to detect; to check the database, use an exec check that runs a query",
 )
 _TUNNELED_MYSQL_CHECK = replace(
-    CONNECT,
+    TCP_CHECK,
     warning="this is MySQL behind a TLS tunnel. dnslb cannot log in through the tunnel, and "
     "checks without a login would make MySQL block the tunnel's host. Instead, "
     f"{EXEC_ADVICE}",
@@ -165,7 +165,7 @@ _TUNNELED_MYSQL_CHECK = replace(
 _IMAP_CHECK = ServiceCheck("imap", "by its IMAP greeting", LOGGED_NOTE)
 _SMTP = ServiceCheck("smtp", "by its SMTP greeting", LOGGED_NOTE)
 _SSH_CHECK = ServiceCheck("ssh", "by its SSH greeting", LOGGED_NOTE)
-SERVER_FIRST: Mapping[int, ServiceCheck] = {
+BANNER_PORTS: Mapping[int, ServiceCheck] = {
     22: _SSH_CHECK,
     25: _SMTP,
     143: _IMAP_CHECK,
@@ -196,8 +196,8 @@ class Request(NamedTuple):
             return None
         if not is_tls and self.check.scheme != "tcp":
             return self.check
-        expected = match[1].decode() if match.lastindex else ""
-        return replace(self.check, scheme="tcp", send=self.text, expect_text=expected)
+        expected_text = match[1].decode() if match.lastindex else ""
+        return replace(self.check, scheme="tcp", send=self.text, expect_text=expected_text)
 
 
 PING_REQUEST = Request(
@@ -211,7 +211,7 @@ PING_REQUEST = Request(
     (6379, 26379),  # 26379 is Redis Sentinel
     (6380,),
 )
-VERSION = Request(
+VERSION_REQUEST = Request(
     "version\r\n",
     re.compile(rb"(VERSION) "),
     ServiceCheck(
@@ -221,7 +221,7 @@ VERSION = Request(
 )
 # A query for the root's NS records, with the id "lb" and EDNS version 1. The response is
 # BADVERS (RFC 6891 6.1.3), which has no TTL, so caches do not store it.
-DNS_OVER_TCP = Request(
+DNS_OVER_TCP_REQUEST = Request(
     "\0\x1clb\0\0\0\x01\0\0\0\0\0\x01\0\0\x02\0\x01\0\0)\x04\0\0\x01\0\0\0\0",
     re.compile(rb"..(lb)[\x80-\xff]", re.DOTALL),
     ServiceCheck("tcp", "with a DNS query"),
@@ -236,7 +236,7 @@ REQUESTS = (
         (5432, 6432),  # 6432 is PgBouncer
     ),
     Request(
-        mqtt.CONNECT.decode(),
+        mqtt.CONNECT_PACKET.decode(),
         re.compile(rb"( \x02)[\0\x01]"),
         ServiceCheck("mqtt", "with an MQTT CONNECT", LOGGED_NOTE),
         (1883,),
@@ -250,21 +250,21 @@ REQUESTS = (
         (389,),
         (636,),
     ),
-    DNS_OVER_TCP,
-    VERSION,
+    DNS_OVER_TCP_REQUEST,
+    VERSION_REQUEST,
 )
 """The requests in the order in which they are tried."""
 ANY_RESPONSE_CHECK = ServiceCheck(
     "tcp",
     "with a generic request",
     MAY_LOG_NOTE,
-    VERSION.text,
+    VERSION_REQUEST.text,
     warning="Any response counts as healthy; for a web server, use http:// or https:// endpoints",
     is_generic=True,
 )
 HTTP_CHECK = ServiceCheck("http", "over HTTP", MAY_LOG_NOTE, path="/", limitation="")
 TLS_PORTS = frozenset({443, 465, 993, 995, 5061, 5671}.union(*(r.tls_ports for r in REQUESTS)))
-_FIRST_WORD = re.compile(rb'2\d\d\b|\* OK|\+OK|["<@?]{0,2}[A-Za-z]{2,20}')
+_FIRST_WORD_PATTERN = re.compile(rb'2\d\d\b|\* OK|\+OK|["<@?]{0,2}[A-Za-z]{2,20}')
 
 
 def check_for_port(port: int) -> ServiceCheck:
@@ -274,7 +274,7 @@ def check_for_port(port: int) -> ServiceCheck:
     for request in REQUESTS:
         if port in request.ports:
             return request.check
-    return SERVER_FIRST.get(port, CONNECT)
+    return BANNER_PORTS.get(port, TCP_CHECK)
 
 
 def check_for_greeting(sample: ResponseSample, port: int, *, is_tls: bool) -> ServiceCheck | None:
@@ -282,26 +282,26 @@ def check_for_greeting(sample: ResponseSample, port: int, *, is_tls: bool) -> Se
     greeting = sample.data
     if mysql.is_greeting(greeting):
         return _TUNNELED_MYSQL_CHECK if is_tls else _check_for_mysql(sample)
-    coverage = _MAIL_PROXY_WARNING if _PROXY_GREETING.match(greeting) else ""
+    warning = _MAIL_PROXY_WARNING if _PROXY_GREETING_PATTERN.match(greeting) else ""
     if not is_tls:
         if greeting.startswith(b"SSH-"):
             return _SSH_CHECK
         if greeting.startswith(b"* OK"):
-            return replace(_IMAP_CHECK, warning=coverage)
-        if greeting.startswith(b"220") and (b"SMTP" in greeting or SERVER_FIRST.get(port) is _SMTP):
-            return replace(_SMTP, warning=coverage)
-    if match := _FIRST_WORD.match(greeting):
+            return replace(_IMAP_CHECK, warning=warning)
+        if greeting.startswith(b"220") and (b"SMTP" in greeting or BANNER_PORTS.get(port) is _SMTP):
+            return replace(_SMTP, warning=warning)
+    if match := _FIRST_WORD_PATTERN.match(greeting):
         check = ServiceCheck("tcp", "by its greeting", MAY_LOG_NOTE, expect_text=match[0].decode())
-        return replace(check, warning=coverage)
+        return replace(check, warning=warning)
     return None
 
 
 def _check_for_mysql(sample: ResponseSample) -> ServiceCheck:
     if re.search(rb"(?i)proxysql|maxscale", sample.data + sample.login_error):
         return _POOLED_MYSQL_CHECK
-    if sample.login is None or sample.login == mysql.LOGIN_REFUSED_RESULT:
+    if sample.login_result is None or sample.login_result == mysql.LOGIN_REFUSED_RESULT:
         return _REFUSED_MYSQL_CHECK
-    if sample.login.reason.kind == "service-error":
-        return _MYSQL_WITH_ERROR
+    if sample.login_result.reason.kind == "service-error":
+        return _MYSQL_LOGIN_ERROR_CHECK
     # If no account may connect from this host, MySQL sends an error instead of its greeting.
     return replace(_MYSQL_CHECK, slow_reason=LOGGED_NOTE) if sample.login_error else _MYSQL_CHECK

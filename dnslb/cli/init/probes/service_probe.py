@@ -13,14 +13,14 @@ from dataclasses import dataclass, field, replace
 
 from dnslb.cli.init.probes import service_check_presets as catalog
 from dnslb.cli.init.probes.service_check_presets import (
-    CONNECT,
     DNS_CHECK,
     DNS_PORT,
+    TCP_CHECK,
     Request,
     ServiceCheck,
 )
 from dnslb.cli.init.probes.web_probe import WebProber
-from dnslb.model.balancers.auto_checks import ANY_RESPONSE, AutoCheck
+from dnslb.model.balancers.auto_checks import ANY_STATUS, AutoCheck
 from dnslb.model.balancers.endpoint_input_parsing import normalize_url
 from dnslb.model.checks.http_options import HttpOptions
 from dnslb.model.checks.monitor import HTTP_PORTS, Monitor
@@ -35,10 +35,10 @@ from dnslb.sources.prober.checks.diagnosis.service_detection import (
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.services import postgres
 from dnslb.sources.prober.checks.web.http import TrustStore
-from dnslb.sources.prober.result import SUCCESS, CheckResult
+from dnslb.sources.prober.result import PASS_RESULT, CheckResult
 
 GREETING_WAIT_S = 2.0
-LATE_GREETING_S = 7.0
+LATE_GREETING_WAIT_S = 7.0
 """The last wait for a greeting. It outlasts a server's reverse lookup that times out after 5 s."""
 RESPONSE_S = 1.5
 TIMEOUT_S = 2.0
@@ -57,10 +57,10 @@ async def choose_check(
 
     ``path`` is the URL path that the operator chose, if any.
     """
-    servers = _Servers(name, addresses[:SERVERS_MAX], port)
+    servers = _ServerGroup(name, addresses[:SERVERS_MAX], port)
     check = await _detect_protocol(servers)
     if check.scheme in HTTP_PORTS:
-        return await servers.find_application(check, path, prober)
+        return await servers.refine_http_check(check, path, prober)
     if path and check.is_usable:
         reason = f"{path} cannot be checked, because dnslb got no HTTP response on port {port}"
         return replace(
@@ -69,71 +69,71 @@ async def choose_check(
     return check
 
 
-async def _detect_protocol(servers: _Servers) -> ServiceCheck:
+async def _detect_protocol(servers: _ServerGroup) -> ServiceCheck:
     port = servers.port
-    if port == DNS_PORT and (check := await servers.find_dns()):
+    if port == DNS_PORT and (check := await servers.detect_dns()):
         return check
     for_port = catalog.check_for_port(port)
-    is_client_first = for_port is not CONNECT and port not in catalog.SERVER_FIRST
+    is_client_first = for_port is not TCP_CHECK and port not in catalog.BANNER_PORTS
     wait_s = 0.0 if is_client_first or port in catalog.TLS_PORTS else GREETING_WAIT_S
     greetings = await servers.sample("", wait_s)
     if not greetings:
-        if for_port is not CONNECT or port in catalog.TLS_PORTS:
+        if for_port is not TCP_CHECK or port in catalog.TLS_PORTS:
             # Guess from the port: the servers may only be down for now.
-            guess = (
-                f"{for_port.method} (guessed from the port number, because no server accepts "
+            description = (
+                f"{for_port.summary} (guessed from the port number, because no server accepts "
                 "connections)"
             )
-            return replace(for_port, method=guess)
-        coverage = (
+            return replace(for_port, summary=description)
+        warning = (
             f"no server accepts TCP connections on port {port}; start the service and run "
             f"dnslb init again. {catalog.UDP_ADVICE}"
         )
-        return await servers.find_dns() or replace(CONNECT, warning=coverage, is_usable=False)
+        return await servers.detect_dns() or replace(TCP_CHECK, warning=warning, is_usable=False)
     if check := await servers.find_by_greeting(greetings):
         return check
-    if port in catalog.SERVER_FIRST:
+    if port in catalog.BANNER_PORTS:
         return for_port  # Trust the well-known port: the greeting may just be slow.
     if any(greeting.data for greeting in greetings):
-        return await servers.confirm(catalog.HALF_CLOSE_CHECK) or CONNECT
+        return await servers.confirm_check(catalog.HALF_CLOSE_CHECK) or TCP_CHECK
     return await _check_for_silent_servers(servers)
 
 
 async def responds_to_dns(addresses: Sequence[str]) -> bool:
     """Return whether any of the addresses is that of a name server."""
-    results = await _Servers("", addresses[:SERVERS_MAX], DNS_PORT).run(DNS_CHECK)
-    return SUCCESS in results or dns.SERVER_FAILURE in results
+    results = await _ServerGroup("", addresses[:SERVERS_MAX], DNS_PORT).run(DNS_CHECK)
+    return PASS_RESULT in results or dns.SERVER_FAILURE in results
 
 
-async def _check_for_silent_servers(servers: _Servers) -> ServiceCheck:
+async def _check_for_silent_servers(servers: _ServerGroup) -> ServiceCheck:
     """Return the check for servers that accept connections but have sent no greeting."""
     for_port = [request for request in catalog.REQUESTS if servers.port in request.ports]
     if check := await servers.find_by_request(for_port):
         return check
     tls_servers = replace(servers, is_tls=True)
-    handshakes = await tls_servers.run(tls_servers.adapt_to_tls(catalog.TLS))
+    handshakes = await tls_servers.run(tls_servers.adapt_to_tls(catalog.TLS_CHECK))
     # A TLS check would withdraw every server whose certificate this machine does not trust.
     if cert_errors := list(filter(_is_certificate_error, handshakes)):
-        tcp_check = await servers.confirm(catalog.HALF_CLOSE_CHECK) or CONNECT
-        coverage = (
+        tcp_check = await servers.confirm_check(catalog.HALF_CLOSE_CHECK) or TCP_CHECK
+        warning = (
             f"{tcp_check.warning.partition('; ')[0]}. The TLS handshake failed "
             f"({cert_errors[0].message}); to check the service inside TLS, use tls:// and set ca, "
             "server-name, and send or expect-text"
         )
-        return replace(tcp_check, warning=coverage, slow_reason=catalog.MAY_LOG_NOTE)
-    if SUCCESS in handshakes:
+        return replace(tcp_check, warning=warning, slow_reason=catalog.MAY_LOG_NOTE)
+    if PASS_RESULT in handshakes:
         for_port = [r for r in catalog.REQUESTS if servers.port in r.ports + r.tls_ports]
         return (
             await tls_servers.find_by_request(for_port)
             or await tls_servers.find_by_greeting(await tls_servers.sample("", GREETING_WAIT_S))
-            or await tls_servers.find_any_exchange()
-            or tls_servers.adapt_to_tls(catalog.TLS)
+            or await tls_servers.find_exchange_check()
+            or tls_servers.adapt_to_tls(catalog.TLS_CHECK)
         )
     return (
-        await servers.find_any_exchange()
+        await servers.find_exchange_check()
         # Rule out a slow MySQL server, which would block this host for either check below.
-        or await servers.find_by_greeting(await servers.sample("", LATE_GREETING_S))
-        or await servers.confirm(catalog.HALF_CLOSE_CHECK)
+        or await servers.find_by_greeting(await servers.sample("", LATE_GREETING_WAIT_S))
+        or await servers.confirm_check(catalog.HALF_CLOSE_CHECK)
         or catalog.UNRESPONSIVE_CHECK
     )
 
@@ -143,7 +143,7 @@ def _is_certificate_error(result: CheckResult) -> bool:
 
 
 @dataclass(frozen=True)
-class _Servers:
+class _ServerGroup:
     """The servers of one name on one port. Each probe goes to all of them concurrently."""
 
     name: str
@@ -153,19 +153,19 @@ class _Servers:
     """Whether the probes run inside TLS."""
     trust_store: TrustStore = field(default_factory=TrustStore)
 
-    async def find_dns(self) -> ServiceCheck | None:
+    async def detect_dns(self) -> ServiceCheck | None:
         results = await self.run(DNS_CHECK)
-        if dns.SERVER_FAILURE in results and SUCCESS not in results:
-            return await self.confirm(replace(catalog.DNS_BY_NAME, path=f"/{self.name}"))
-        return DNS_CHECK if SUCCESS in results else None
+        if dns.SERVER_FAILURE in results and PASS_RESULT not in results:
+            return await self.confirm_check(replace(catalog.DNS_BY_NAME, path=f"/{self.name}"))
+        return DNS_CHECK if PASS_RESULT in results else None
 
     async def find_by_greeting(self, samples: Sequence[ResponseSample]) -> ServiceCheck | None:
         """Return the check for the servers' greetings; None if they have no text in common."""
-        found = (catalog.check_for_greeting(s, self.port, is_tls=self.is_tls) for s in samples)
-        checks = list(filter(None, found))
+        candidates = (catalog.check_for_greeting(s, self.port, is_tls=self.is_tls) for s in samples)
+        checks = list(filter(None, candidates))
         if len({check.expect_text for check in checks}) != 1:
             return None
-        return await self.confirm(checks[0]) if checks[0].expect_text else checks[0]
+        return await self.confirm_check(checks[0]) if checks[0].expect_text else checks[0]
 
     async def find_by_request(self, requests: Sequence[Request]) -> ServiceCheck | None:
         """Return the check for the first of ``requests`` that gets its protocol's response."""
@@ -180,18 +180,20 @@ class _Servers:
             # Python's http.server takes junk for HTTP/0.9, and sends a page without a status line.
             if any(_HTML.match(reply.data) for reply in samples) and await self._responds_to_http():
                 return self._http_check()
-            if late := await self.find_by_greeting([reply for reply in samples if reply.login]):
-                return late
+            if fallback := await self.find_by_greeting(
+                [reply for reply in samples if reply.login_result]
+            ):
+                return fallback
         return None
 
-    async def find_any_exchange(self) -> ServiceCheck | None:
+    async def find_exchange_check(self) -> ServiceCheck | None:
         """Try all known protocols, and then whether the servers respond to text at all."""
         if check := await self.find_by_request(catalog.REQUESTS):
             return check
         # A web server may ignore a malformed request, or reject it without a status line.
         if await self._responds_to_http():
             return self._http_check()
-        return await self.confirm(catalog.ANY_RESPONSE_CHECK)
+        return await self.confirm_check(catalog.ANY_RESPONSE_CHECK)
 
     async def _responds_to_http(self) -> bool:
         samples = await self.sample(_HTTP_PROBE, RESPONSE_S)
@@ -200,7 +202,7 @@ class _Servers:
     async def _refine_check(self, check: ServiceCheck, request: Request) -> ServiceCheck:
         """Return the check for a recognized protocol, given what else the servers reveal."""
         if check is catalog.POSTGRES_CHECK:
-            monitors = self._monitors(CONNECT)
+            monitors = self._monitors(TCP_CHECK)
             if any(
                 await gather(monitors, lambda m: query_server(m, postgres.is_pooler, TIMEOUT_S))
             ):
@@ -211,13 +213,13 @@ class _Servers:
             ):
                 return replace(check, slow_reason=catalog.LOGGED_NOTE)
         elif request.check is catalog.POSTGRES_CHECK:
-            coverage = (
+            warning = (
                 "The port expects TLS, inside which dnslb does not detect a pooler such as "
                 "PgBouncer. If there is one, only the pooler is checked"
             )
-            check = replace(check, warning=coverage)
-        elif request is catalog.DNS_OVER_TCP and not self.is_tls:
-            return await self.find_dns() or check  # DNS over TCP: clients mostly use UDP
+            check = replace(check, warning=warning)
+        elif request is catalog.DNS_OVER_TCP_REQUEST and not self.is_tls:
+            return await self.detect_dns() or check  # DNS over TCP: clients mostly use UDP
         return self.adapt_to_tls(check)
 
     def _http_check(self) -> ServiceCheck:
@@ -225,14 +227,14 @@ class _Servers:
         host = f"www{self.name[1:]}" if self.name.startswith("*.") else self.name
         host += f":{self.port}" if self.port != HTTP_PORTS[scheme] else ""
         return replace(
-            catalog.HTTP_CHECK, scheme=scheme, method=f"over {scheme.upper()}", host_header=host
+            catalog.HTTP_CHECK, scheme=scheme, summary=f"over {scheme.upper()}", host_header=host
         )
 
-    async def find_application(
+    async def refine_http_check(
         self, check: ServiceCheck, path: str, prober: WebProber
     ) -> ServiceCheck:
         """Return the HTTP check ``check`` with the request that best reaches the application."""
-        results = await self.run(CONNECT)
+        results = await self.run(TCP_CHECK)
         up_servers = [ip for ip, r in zip(self.addresses, results, strict=True) if r.healthy]
         auto_check = AutoCheck("https" if check.scheme == "https" else "http", self.port)
         result = await prober.find_application(
@@ -240,9 +242,9 @@ class _Servers:
         )
         result = result.as_single_request()
         if result.options is not None:
-            return replace(check, path=result.options.path, expect=ANY_RESPONSE, application=result)
+            return replace(check, path=result.options.path, expect=ANY_STATUS, app_check=result)
         check = replace(
-            check, path=result.health.path if result.health else path or "/", application=result
+            check, path=result.health.path if result.health else path or "/", app_check=result
         )
         results = await self.run(check)
         if any(result.healthy for result in results):
@@ -265,15 +267,15 @@ class _Servers:
         return replace(
             check,
             scheme="tls",
-            method=check.method if check is catalog.TLS else f"{check.method} inside TLS",
+            summary=check.summary if check is catalog.TLS_CHECK else f"{check.summary} inside TLS",
             slow_reason=check.slow_reason or catalog.MAY_LOG_NOTE,
             server_name=self.name,
         )
 
-    async def confirm(self, check: ServiceCheck) -> ServiceCheck | None:
+    async def confirm_check(self, check: ServiceCheck) -> ServiceCheck | None:
         """Return ``check``, adapted to TLS if necessary, if any server passes it."""
         check = self.adapt_to_tls(check)
-        return check if SUCCESS in await self.run(check) else None
+        return check if PASS_RESULT in await self.run(check) else None
 
     async def run(self, check: ServiceCheck) -> list[CheckResult]:
         context = CheckContext(self.trust_store, (self.name,))
@@ -283,7 +285,7 @@ class _Servers:
         """Send ``request``, and return the first data from each server that is reachable."""
         trust_store = self.trust_store if self.is_tls else None
         samples = await gather(
-            self._monitors(self.adapt_to_tls(CONNECT)),
+            self._monitors(self.adapt_to_tls(TCP_CHECK)),
             lambda monitor: sample_response(monitor, request.encode(), wait_s, trust_store),
         )
         return [sample for sample in samples if sample is not None]

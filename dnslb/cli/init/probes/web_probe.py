@@ -13,21 +13,21 @@ import trio
 from dnslb.cli.init.probes.app_response_detection import BAD_REQUEST_CODES
 from dnslb.cli.init.probes.application_check import (
     ApplicationCheck,
-    Failure,
+    SendError,
     find_application_check,
 )
 from dnslb.cli.init.probes.proxied_paths import read_local_proxy
 from dnslb.model.balancers.auto_checks import (
     DEFAULT_PAGE_PATTERN,
     NO_SITE,
-    PAGE,
+    OK_RANGES,
     UP_RANGES,
     AutoCheck,
     DetectionResult,
     detect_check,
     detection_checks,
     detection_result,
-    endpoints_of,
+    expand_check,
     healthy_results,
     template_endpoint,
 )
@@ -72,29 +72,29 @@ _DEFAULT_PAGE_REGEX = re.compile(DEFAULT_PAGE_PATTERN.encode())
 class WebProbeResult:
     """The result of probing the servers of one name."""
 
-    results: tuple[DetectionResult, ...]
+    detections: tuple[DetectionResult, ...]
     auto_check: AutoCheck | None
     """The auto-detected check; None if no server responded."""
     lost: tuple[str, ...] = ()
     """Servers that return the same page for any Host header, and so probably no longer serve this
     site.
     """
-    application: ApplicationCheck | None = None
+    app_check: ApplicationCheck | None = None
     """The requests that reach the application; None if no server returns a page."""
     proxy_protocol: ProxyVersion = ""
     """The version of the PROXY protocol that the servers expect, if any."""
     path: str = ""
-    """The path that ``results`` refers to, if the search replaced a front page that fails."""
+    """The path that ``detections`` refers to, if the search replaced a front page that fails."""
 
     @property
-    def keys(self) -> dict[str, object]:
+    def settings(self) -> dict[str, object]:
         """The TOML keys that the load balancer's check needs."""
-        keys = self.application.keys if self.application else {}
-        return keys | ({"proxy-protocol": True} if self.proxy_protocol else {})
+        settings = self.app_check.keys if self.app_check else {}
+        return settings | ({"proxy-protocol": True} if self.proxy_protocol else {})
 
     def without_servers(self, servers: Collection[str]) -> WebProbeResult:
-        detections = tuple(result for result in self.results if result.host not in servers)
-        return replace(self, results=detections, lost=())
+        detections = tuple(result for result in self.detections if result.host not in servers)
+        return replace(self, detections=detections, lost=())
 
 
 class WebProber:
@@ -113,7 +113,7 @@ class WebProber:
 
     async def load_ca_certificates(self) -> None:
         """Load this machine's trusted CA certificates."""
-        await self._trust.prepare()
+        await self._trust.reload_cas()
 
     async def probe(self, name: str, addresses: Sequence[str], path: str = "") -> WebProbeResult:
         """Detect the check of a name. ``path`` is the operator's choice, if any."""
@@ -121,7 +121,7 @@ class WebProber:
         result = await self._probe_servers(servers, path)
         # Without the header, nginx and HAProxy close the connection, and Caddy may return 400.
         rejections = [
-            item for item in result.results if item.problem == HUNG_UP.reason or item.status == 400
+            r for r in result.detections if r.problem == HUNG_UP.reason or r.status == 400
         ]
         if result.auto_check is None and rejections and await self._expects_proxy_header(servers):
             proxied = [replace(s, monitor=replace(s.monitor, proxy_protocol="v2")) for s in servers]
@@ -138,23 +138,23 @@ class WebProber:
 
         return any(await gather(detection_checks(servers), probe_server))
 
-    async def _detect(self, servers: Sequence[Endpoint]) -> tuple[DetectionResult, ...]:
+    async def _run_detection(self, servers: Sequence[Endpoint]) -> tuple[DetectionResult, ...]:
         checks = detection_checks(servers)
-        return tuple(map(detection_result, checks, await gather(checks, self._check)))
+        return tuple(map(detection_result, checks, await gather(checks, self._check_failure)))
 
     async def _probe_servers(self, servers: Sequence[Endpoint], path: str) -> WebProbeResult:
-        detections = await self._detect(servers)
+        detections = await self._run_detection(servers)
         auto_check = detect_check(detections)
         if auto_check is None or auto_check.protocol == "tcp":
             search_result = await self._probe_rejecting_servers(servers, path, detections)
             return search_result or WebProbeResult(detections, auto_check)
-        stale_hosts = await self._servers_with_default_page(servers, detections, auto_check)
+        stale_hosts = await self._find_default_page_hosts(servers, detections, auto_check)
         up_hosts = [result.host for result in healthy_results(auto_check.protocol, detections)]
         hosts = [host for host in up_hosts if host not in stale_hosts]
-        application = await self._search(servers[0].monitor, auto_check, hosts or up_hosts, path)
-        if not hosts and (application.health or application.options):
+        app_check = await self._search(servers[0].monitor, auto_check, hosts or up_hosts, path)
+        if not hosts and (app_check.health or app_check.options):
             stale_hosts = ()  # The default page was merely left in place beside the application.
-        return WebProbeResult(detections, auto_check, stale_hosts, application)
+        return WebProbeResult(detections, auto_check, stale_hosts, app_check)
 
     async def _probe_rejecting_servers(
         self, servers: Sequence[Endpoint], path: str, detections: Sequence[DetectionResult]
@@ -174,21 +174,21 @@ class WebProber:
         protocol = max(counts, key=lambda candidate: (counts[candidate], candidate == "https"))
         hosts = [result.host for result in rejections if result.protocol == protocol]
         assumed_check = AutoCheck(protocol, HTTP_PORTS[protocol])
-        application = await self._search(servers[0].monitor, assumed_check, hosts, path)
-        path = application.health.path if application.health else path or "/"
-        expect = application.expected_statuses or UP_RANGES
-        retry_results = await self._detect(
+        app_check = await self._search(servers[0].monitor, assumed_check, hosts, path)
+        path = app_check.health.path if app_check.health else path or "/"
+        expect = app_check.expected_statuses or UP_RANGES
+        retry_results = await self._run_detection(
             [replace(s, monitor=replace(s.monitor, path=path, expect=expect)) for s in servers]
         )
         if (auto_check := detect_check(retry_results)) is None or auto_check.protocol == "tcp":
             return None
-        return WebProbeResult(retry_results, auto_check, application=application, path=path)
+        return WebProbeResult(retry_results, auto_check, app_check=app_check, path=path)
 
     async def _search(
-        self, page: Monitor, auto_check: AutoCheck, addresses: Sequence[str], path: str
+        self, check: Monitor, auto_check: AutoCheck, addresses: Sequence[str], path: str
     ) -> ApplicationCheck:
-        host = page.host_header or page.host
-        return await self.find_application(host, auto_check, addresses, path, page.proxy_protocol)
+        host = check.host_header or check.host
+        return await self.find_application(host, auto_check, addresses, path, check.proxy_protocol)
 
     async def find_application(
         self,
@@ -210,7 +210,7 @@ class WebProber:
 
     async def _send_with_proxy_header(
         self, auto_check: AutoCheck, host: str, address: str, method: Method, path: str
-    ) -> ClientResponse | Failure:
+    ) -> ClientResponse | SendError:
         """Send one request with the prober's own client, which supports the PROXY protocol."""
         # The prober reads the body only if the status is expected and the check has a body text.
         monitor = Monitor(
@@ -234,7 +234,7 @@ class WebProber:
 
     async def _send(
         self, auto_check: AutoCheck, host: str, address: str, method: Method, path: str
-    ) -> ClientResponse | Failure:
+    ) -> ClientResponse | SendError:
         """Send one request for ``host`` to ``address``, over a new connection as a check does."""
         client = HttpClient(self._trust.context() if auto_check.protocol == "https" else None)
         url = f"{auto_check.protocol}://{Monitor('tcp', address, auto_check.port).host_port}{path}"
@@ -252,57 +252,57 @@ class WebProber:
         finally:
             await client.aclose()
 
-    async def _check(self, endpoint: Endpoint) -> Reason | None:
+    async def _check_failure(self, endpoint: Endpoint) -> Reason | None:
         context = CheckContext(self._trust, self._names_by_address[endpoint.address])
         async with self._limiter:
             return (await check_once(endpoint.monitor, context)).failure
 
-    async def _servers_with_default_page(
-        self, servers: Sequence[Endpoint], seen: Sequence[DetectionResult], check: AutoCheck
+    async def _find_default_page_hosts(
+        self, servers: Sequence[Endpoint], detections: Sequence[DetectionResult], check: AutoCheck
     ) -> tuple[str, ...]:
         """Return the servers that appear to serve a default page instead of this site.
 
         If all servers ignore the Host header, they may simply host a single site. In that case only
         a web server's stock welcome page counts.
         """
-        healthy = {r.host for r in seen if r.protocol == check.protocol and r.serves_page}
-        pages: dict[str, bytes | None] = {}
+        up_hosts = {r.host for r in detections if r.protocol == check.protocol and r.serves_page}
+        pages_by_host: dict[str, bytes | None] = {}
 
         async def fetch_page(monitor: Monitor) -> None:
-            pages[monitor.host] = await self._catch_all_page(monitor)
+            pages_by_host[monitor.host] = await self._fetch_catch_all_page(monitor)
 
         async with trio.open_nursery() as nursery:
             for server in servers:
-                if server.address in healthy:
-                    nursery.start_soon(fetch_page, endpoints_of(server, check)[0].monitor)
-        same = {host: page for host, page in pages.items() if page is not None}
-        if len(same) == len(pages):
+                if server.address in up_hosts:
+                    nursery.start_soon(fetch_page, expand_check(server, check)[0].monitor)
+        same = {host: page for host, page in pages_by_host.items() if page is not None}
+        if len(same) == len(pages_by_host):
             same = {host: page for host, page in same.items() if _DEFAULT_PAGE_REGEX.search(page)}
         no_site_hosts = {
-            r.host for r in seen if r.protocol == check.protocol and r.problem == NO_SITE
+            r.host for r in detections if r.protocol == check.protocol and r.problem == NO_SITE
         }
         return tuple(sorted(no_site_hosts.union(same)))
 
-    async def _catch_all_page(self, monitor: Monitor) -> bytes | None:
+    async def _fetch_catch_all_page(self, monitor: Monitor) -> bytes | None:
         """Return a server's page if it also serves that page for a nonexistent host, else None."""
-        http = replace(monitor.http or HttpOptions(), body="x", server_name=server_name(monitor))
+        options = replace(monitor.http or HttpOptions(), body="x", server_name=server_name(monitor))
         pages = []
         for host in (monitor.host_header, NONEXISTENT_HOST):
-            probe = replace(monitor, host_header=host, http=http, expect=PAGE)
+            probe = replace(monitor, host_header=host, http=options, expect=OK_RANGES)
             async with self._limiter:
                 try:
                     with trio.fail_after(monitor.timeout_s):
-                        reply = await send_request(probe, first_target(probe), self._trust, None)
+                        response = await send_request(probe, first_target(probe), self._trust, None)
                 except (CheckFailed, trio.TooSlowError):
                     return None
-            pages.append((reply.status, reply.body))
+            pages.append((response.status, response.body))
         return pages[0][1] if pages[0] == pages[1] and pages[0][0] == 200 else None
 
-    async def find_port(self, addresses: Sequence[str]) -> int:
+    async def find_open_port(self, addresses: Sequence[str]) -> int:
         """Return the port in `COMMON_PORTS` that is open on the most servers, or 0 if none is."""
         counts = dict.fromkeys(COMMON_PORTS, 0)
 
-        async def try_port(address: str, port: int) -> None:
+        async def count_if_open(address: str, port: int) -> None:
             async with self._limiter:
                 with trio.move_on_after(PORT_S_MAX):
                     if (await check_tcp(Monitor("tcp", address, port))).healthy:
@@ -311,6 +311,6 @@ class WebProber:
         async with trio.open_nursery() as nursery:
             for address in addresses:
                 for port in COMMON_PORTS:
-                    nursery.start_soon(try_port, address, port)
+                    nursery.start_soon(count_if_open, address, port)
         best_port = max(COMMON_PORTS, key=lambda port: counts[port])  # ties go to the earlier port
         return best_port if counts[best_port] else 0

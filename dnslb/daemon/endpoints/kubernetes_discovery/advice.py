@@ -39,10 +39,10 @@ class SourceProblem(NamedTuple):
 def request_problem(url: str, source: KubernetesSource, error: KubernetesError) -> SourceProblem:
     """Describe a failed list or watch request."""
     text = str(error).removesuffix(".")
-    return SourceProblem(f"{url}: {text[:1].lower()}{text[1:]}", _step(source, error))
+    return SourceProblem(f"{url}: {text[:1].lower()}{text[1:]}", _next_step_for(source, error))
 
 
-def _step(source: KubernetesSource, error: KubernetesError) -> str:
+def _next_step_for(source: KubernetesSource, error: KubernetesError) -> str:
     match error:
         case KubernetesRefusal(status=403):
             return _permission_advice(source)
@@ -72,10 +72,10 @@ def _step(source: KubernetesSource, error: KubernetesError) -> str:
 
 def _permission_advice(source: KubernetesSource) -> str:
     resource = f"{source.resource}.{RESOURCES[source.resource].group}".removesuffix(".")
-    rule = f"--verb=list,watch --resource={resource}"
+    flags = f"--verb=list,watch --resource={resource}"
     if source.name:
         role = f"role dnslb-{source.resource}-{source.name} -n {source.namespace}"
-        rule += f" --resource-name={source.name}"
+        flags += f" --resource-name={source.name}"
         chart_hint = f"add {source.namespace}/{source.name} to discovery.{source.resource}"
     elif source.declares_names:
         role = f"role dnslb-{source.resource} -n {source.namespace}"
@@ -86,11 +86,11 @@ def _permission_advice(source: KubernetesSource) -> str:
             chart_hint = "add the namespace of the routes to discovery.httproutes"
     else:
         role, chart_hint = "clusterrole dnslb-nodes", "set discovery.nodes=true"
-    step = (
-        f"grant list and watch on {resource}: run `kubectl create {role} {rule}` and bind that "
+    advice = (
+        f"grant list and watch on {resource}: run `kubectl create {role} {flags}` and bind that "
         "role to the user named in the error message"
     )
-    return step if source.kubeconfig else f"{step}, or {chart_hint} in the Helm chart's values"
+    return advice if source.kubeconfig else f"{advice}, or {chart_hint} in the Helm chart's values"
 
 
 def listing_problem(
@@ -109,16 +109,16 @@ def listing_problem(
         text = f"{describe_objects(source)} has no load balancer address in its status"
     else:
         text = f"{describe_objects(source)} does not exist"
-    step = f"run `{_kubectl_get(source)}` to check what Kubernetes reports"
-    if listing.skip_reasons and not (source.name or source.publish or source.checks_external):
-        step = (
+    advice = f"run `{_kubectl_command(source)}` to check what Kubernetes reports"
+    if listing.skip_reasons and not (source.name or source.publish or source.checks_external_ip):
+        advice = (
             "change the source's selector to exclude nodes that have no external address. To "
             "publish the internal addresses of all nodes instead, add publish=internal to the "
             "source"
         )
     elif listing.skip_reasons and source.name and not listing.rows:
-        step += ", and list the load balancer's own address in endpoints if the status lacks it"
-    return SourceProblem(f"{url}: {text}", step, "info" if listing.rows else "warning")
+        advice += ", and list the load balancer's own address in endpoints if the status lacks it"
+    return SourceProblem(f"{url}: {text}", advice, "info" if listing.rows else "warning")
 
 
 def status_warnings(
@@ -163,12 +163,12 @@ def resolution_step(source: KubernetesSource) -> str:
     if not source.name:
         return "select fewer nodes with the source's selector, and reload dnslb"
     return (
-        f"run `{_kubectl_get(source)}` to see the host names in the status, then run `getent "
+        f"run `{_kubectl_command(source)}` to see the host names in the status, then run `getent "
         "ahosts NAME` on this machine to check that each name resolves"
     )
 
 
-def _kubectl_get(source: KubernetesSource) -> str:
+def _kubectl_command(source: KubernetesSource) -> str:
     argv = ["kubectl", "get", source.resource]
     if source.name:
         argv += [source.name, "-n", source.namespace]

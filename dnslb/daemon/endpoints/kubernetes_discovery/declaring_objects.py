@@ -56,10 +56,10 @@ class _Parent(Fields, frozen=True):
     group: str = GATEWAY_GROUP
     kind: str = "Gateway"
 
-    def gateway(self, own_namespace: str) -> str:
+    def gateway_key(self, route_namespace: str) -> str:
         """Return the parent as "NAMESPACE/NAME"; "" if it is not a Gateway."""
         is_gateway = (self.group, self.kind) == (GATEWAY_GROUP, "Gateway")
-        return f"{self.namespace or own_namespace}/{self.name}" if is_gateway else ""
+        return f"{self.namespace or route_namespace}/{self.name}" if is_gateway else ""
 
 
 class _Rule(Fields, frozen=True):
@@ -98,17 +98,17 @@ class DecodedObject(NamedTuple):
 
     declaration: DeclaringObject
     """What it declares, still without targets."""
-    addresses: Listing = Listing()
+    listing: Listing = Listing()
     gateways: tuple[str, ...] = ()
     """The Gateways that have accepted it, as "NAMESPACE/NAME"."""
 
 
-def read_object(request: SourceRequest, raw: msgspec.Raw) -> tuple[Metadata, DecodedObject]:
+def parse_object(request: SourceRequest, raw_json: msgspec.Raw) -> tuple[Metadata, DecodedObject]:
     """Decode an object of the response to ``request``."""
-    metadata = request.decode(raw, _Head).metadata
+    metadata = request.decode(raw_json, _Head).metadata
     label = f"{RESOURCES[request.source.resource].kind} {metadata.key}"
     try:
-        return metadata, _decode(request.source, raw, metadata.namespace, label)
+        return metadata, _decode_declaration(request.source, raw_json, metadata.namespace, label)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, InvalidValue) as error:
         invalid_object = DeclaringObject(
             metadata.namespace, label, (), (), error=f"it is malformed ({error})"
@@ -116,10 +116,10 @@ def read_object(request: SourceRequest, raw: msgspec.Raw) -> tuple[Metadata, Dec
         return metadata, DecodedObject(invalid_object)
 
 
-def _decode(
-    source: KubernetesSource, raw: msgspec.Raw, namespace: str, label: str
+def _decode_declaration(
+    source: KubernetesSource, raw_json: msgspec.Raw, namespace: str, label: str
 ) -> DecodedObject:
-    resource = msgspec.json.decode(raw, type=_Declaring)
+    resource = msgspec.json.decode(raw_json, type=_Declaring)
     # Without host names, a route would inherit those of a listener, which are not its team's.
     hosts = resource.spec.hostnames or tuple(
         filter(None, (r.host for r in resource.spec.rules or ()))
@@ -128,19 +128,19 @@ def _decode(
         raise InvalidValue(f"it has {len(hosts)} hosts, more than {HOSTS_MAX}")
     path = resource.metadata.annotations.path if hosts and resource.metadata.annotations else ""
     timestamp, error = resource.metadata.creation_timestamp or "", _path_error(path)
-    declares = DeclaringObject(namespace, label, hosts, (), "" if error else path, timestamp, error)
-    addresses = listing_of(source, msgspec.json.decode(raw, type=ApiObject))
-    return DecodedObject(declares, addresses, _accepting_gateways(resource, namespace))
+    obj = DeclaringObject(namespace, label, hosts, (), "" if error else path, timestamp, error)
+    status_listing = listing_of(source, msgspec.json.decode(raw_json, type=ApiObject))
+    return DecodedObject(obj, status_listing, _accepting_gateways(resource, namespace))
 
 
-def with_targets(
+def declarations(
     objects: Mapping[str, DecodedObject], gateways: Mapping[str, DecodedObject]
 ) -> Iterator[DeclaringObject]:
     """Yield each object with the addresses in its own status, or in those of its Gateways."""
     for obj in objects.values():
         if not (obj.declaration.hosts or obj.declaration.error):
             continue
-        listings = [obj.addresses, *(gateways[k].addresses for k in obj.gateways if k in gateways)]
+        listings = [obj.listing, *(gateways[k].listing for k in obj.gateways if k in gateways)]
         items = dict.fromkeys(entry for listing in listings for entry in listing.rows)
         skip_reasons = (text for listing in listings for text in listing.skip_reasons if not items)
         error = obj.declaration.error or next(skip_reasons, "")
@@ -153,14 +153,14 @@ def _accepting_gateways(route: _Declaring, namespace: str) -> tuple[str, ...]:
     An acceptance of an earlier generation counts: otherwise each edit of the route would withdraw
     a Gateway's addresses until its controller has caught up.
     """
-    parents = {parent.gateway(namespace) for parent in route.spec.parent_refs or ()}
+    parents = {parent.gateway_key(namespace) for parent in route.spec.parent_refs or ()}
     accepting_gateways = {
-        parent.parent_ref.gateway(namespace)
+        parent.parent_ref.gateway_key(namespace)
         for parent in route.status.parents or ()
         if _Condition("Accepted", "True") in (parent.conditions or ())
     }
-    takes_any = route.spec.use_default_gateways == "All"
-    return tuple(sorted(key for key in accepting_gateways if key and (takes_any or key in parents)))
+    allow_any = route.spec.use_default_gateways == "All"
+    return tuple(sorted(key for key in accepting_gateways if key and (allow_any or key in parents)))
 
 
 def _path_error(path: str) -> str:

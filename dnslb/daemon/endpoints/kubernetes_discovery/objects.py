@@ -116,7 +116,7 @@ def is_private(address: str) -> bool:
     return any(ip_address(address) in network for network in _PRIVATE_NETWORKS)
 
 
-def is_published(source: KubernetesSource, address: str) -> bool:
+def is_publishable(source: KubernetesSource, address: str) -> bool:
     """Return whether the source's ``publish`` admits an address in an object's status."""
     return not source.publish or is_private(address) == (source.publish == "internal")
 
@@ -128,12 +128,12 @@ def listing_of(source: KubernetesSource, api_object: ApiObject) -> Listing:
     entries, reasons = [], []
     for ip, hostname, text in _status_entries(source, api_object.status):
         address, name = _usable_address(ip), _usable_name(hostname)
-        if address and not is_published(source, address):
+        if address and not is_publishable(source, address):
             reasons.append(f"the address {address} is skipped, because of publish={source.publish}")
         elif address or name:
             # The final dot keeps a pod's search domains from being tried first.
-            to_resolve = "" if address else f"{name}."
-            entries.append(ListedTarget(to_resolve, Target(address, name=name, site=source.site)))
+            lookup_name = "" if address else f"{name}."
+            entries.append(ListedTarget(lookup_name, Target(address, name=name, site=source.site)))
         else:
             reasons.append(
                 f"the status entry {text[:80]!r} is skipped, because it is neither a usable IP "
@@ -160,10 +160,10 @@ def merge_listings(by_name: Mapping[str, Listing], own_names: Collection[str] = 
         "source"
         for item in own_entries
     ]
-    active = {entry.target.published for entry in rows if not entry.target.cordoned_node}
+    active = {entry.target.dns_value for entry in rows if not entry.target.cordoned_node}
     return Listing(
         tuple(
-            row for row in rows if not (row.target.cordoned_node and row.target.published in active)
+            row for row in rows if not (row.target.cordoned_node and row.target.dns_value in active)
         ),
         (*skip_reasons, *(warning for listing in listings for warning in listing.skip_reasons)),
         tuple(node for listing in listings for node in listing.nodes),
@@ -173,14 +173,14 @@ def merge_listings(by_name: Mapping[str, Listing], own_names: Collection[str] = 
 def _node_listing(source: KubernetesSource, node: ApiObject) -> Listing:
     """Return a node's endpoints: one for each IP version of its published addresses."""
     name, addresses = node.metadata.name, node.status.addresses or ()
-    internal_ips = _first_of_each_version(addresses, "InternalIP")
-    external_ips = _first_of_each_version(addresses, "ExternalIP")
+    internal_ips = _first_address_by_rtype(addresses, "InternalIP")
+    external_ips = _first_address_by_rtype(addresses, "ExternalIP")
     published_ips = internal_ips if source.publish == "internal" else external_ips
-    if not published_ips or (source.checks_external and not external_ips):
-        kind = "InternalIP" if source.publish and not internal_ips else "ExternalIP"
-        text = f"node {name} is skipped, because it has no {kind} address that clients can use"
+    if not published_ips or (source.checks_external_ip and not external_ips):
+        addr_type = "InternalIP" if source.publish and not internal_ips else "ExternalIP"
+        text = f"node {name} is skipped, because it has no {addr_type} address that clients can use"
         return Listing(skip_reasons=(text,))
-    checked_ips = external_ips if source.checks_external else internal_ips
+    checked_ips = external_ips if source.checks_external_ip else internal_ips
     site = source.site
     if not site and node.metadata.labels is not None:
         # Any non-empty label value is a valid site name.
@@ -204,14 +204,14 @@ def _is_cordoned(node: ApiObject) -> bool:
     return node.spec.unschedulable or is_tainted or node.metadata.deletion_timestamp is not None
 
 
-def _first_of_each_version(addresses: Iterable[_Address], kind: str) -> dict[str, str]:
+def _first_address_by_rtype(addresses: Iterable[_Address], address_type: str) -> dict[str, str]:
     """Return a node's first usable address of this kind for each record type.
 
     Later addresses belong to secondary network interfaces.
     """
     by_rtype: dict[str, str] = {}
     for entry in addresses:
-        if entry.type == kind and (address := _usable_address(entry.address)):
+        if entry.type == address_type and (address := _usable_address(entry.address)):
             by_rtype.setdefault(rtype_of(address), address)
     return by_rtype
 
@@ -223,8 +223,8 @@ def _status_entries(source: KubernetesSource, status: _Status) -> Iterator[tuple
             yield point.ip, point.hostname, point.ip or point.hostname
         return
     for entry in status.addresses or ():
-        by_type = {entry.type: entry.value}
-        yield by_type.get("IPAddress", ""), by_type.get("Hostname", ""), entry.value
+        value_by_type = {entry.type: entry.value}
+        yield value_by_type.get("IPAddress", ""), value_by_type.get("Hostname", ""), entry.value
 
 
 def _usable_name(text: str) -> str:

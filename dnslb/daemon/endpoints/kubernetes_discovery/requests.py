@@ -49,7 +49,7 @@ RESOURCES: dict[Resource, ResourceNames] = {
 }
 
 
-class VersionExpired(KubernetesTemporary):
+class ResourceVersionExpired(KubernetesTemporary):
     """The API server no longer has the requested resource version (410), so a new list is due."""
 
 
@@ -106,7 +106,7 @@ class SourceRequest:
         status = response.status
         text = f"The API server returned {status} for the {self}: {error_message(response.body)}"
         if status == 410:
-            raise VersionExpired(text)
+            raise ResourceVersionExpired(text)
         if status == 429:
             raise KubernetesThrottled(text, parse_retry_after(response.retry_after))
         if status == 408 or status >= 500:
@@ -120,9 +120,9 @@ class SourceRequest:
         if response.status != 200:
             self.raise_failure(response)
         page = self.decode(response.body, Page)
-        kind = f"{RESOURCES[self.source.resource].kind}List"
-        if page.kind != kind or not page.metadata.resource_version:
-            raise KubernetesInvalidResponse(f"The response to the {self} is not a {kind}.")
+        expected_kind = f"{RESOURCES[self.source.resource].kind}List"
+        if page.kind != expected_kind or not page.metadata.resource_version:
+            raise KubernetesInvalidResponse(f"The response to the {self} is not a {expected_kind}.")
         return page
 
     def decode_event(self, line: bytes) -> tuple[str, msgspec.Raw]:
@@ -133,10 +133,10 @@ class SourceRequest:
             self.raise_failure(ApiResponse(self.decode(body, _ErrorStatus).code, body))
         return event.type, event.object
 
-    def decode(self, body: bytes | msgspec.Raw, kind: type[T]) -> T:
+    def decode(self, body: bytes | msgspec.Raw, struct_type: type[T]) -> T:
         """Decode a part of the response. Raises `KubernetesInvalidResponse`."""
         try:
-            return msgspec.json.decode(body, type=kind)
+            return msgspec.json.decode(body, type=struct_type)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
             raise KubernetesInvalidResponse(
                 f"The response to the {self} is invalid: {error}."

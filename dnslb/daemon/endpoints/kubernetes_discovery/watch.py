@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 import msgspec
 import trio
 
-from dnslb.config.tables.kubernetes_source import K8S_FEATURE, KubernetesSource
+from dnslb.config.tables.kubernetes_source import K8S_FEATURE_NAME, KubernetesSource
 from dnslb.daemon.endpoints.kubernetes_discovery import advice
 from dnslb.daemon.endpoints.kubernetes_discovery.advice import SourceProblem
 from dnslb.daemon.endpoints.kubernetes_discovery.objects import (
@@ -31,8 +31,8 @@ from dnslb.daemon.endpoints.kubernetes_discovery.objects import (
 )
 from dnslb.daemon.endpoints.kubernetes_discovery.requests import (
     Page,
+    ResourceVersionExpired,
     SourceRequest,
-    VersionExpired,
     is_transient,
 )
 from dnslb.errors import (
@@ -44,7 +44,7 @@ from dnslb.errors import (
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.names import plain_name
 from dnslb.net.backoff import Backoff
-from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigChoice
+from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigSelector
 from dnslb.net.kubernetes.session import (
     HEALTHY_WATCH_S_MIN,
     ApiSession,
@@ -89,7 +89,7 @@ class ObjectWatch(Generic[V]):
     def __init__(
         self,
         source: KubernetesSource,
-        kubeconfigs: KubeconfigChoice,
+        kubeconfigs: KubeconfigSelector,
         decode_object: Callable[[SourceRequest, msgspec.Raw], tuple[Metadata, V]],
         url: str,
         on_change: Callable[[], None],
@@ -104,7 +104,7 @@ class ObjectWatch(Generic[V]):
         self.objects: dict[str, V] | None = None
         self.failure: SourceProblem | None = None
         # Whether `failure` only delays changes.
-        self._is_late = False
+        self._is_failure_only_delay = False
         # The number of attempts since a watch last stayed open; 0 while one does.
         self._attempts = 1
         self._short_watch_count = 0
@@ -112,19 +112,19 @@ class ObjectWatch(Generic[V]):
     @property
     def current_objects(self) -> dict[str, V] | None:
         """The `objects`, or None while a request for them fails."""
-        return self.objects if self.failure is None or self._is_late else None
+        return self.objects if self.failure is None or self._is_failure_only_delay else None
 
     async def run(self) -> None:
         """List and watch the objects until cancelled."""
-        version = ""
+        resume_version = ""
         try:
             while True:
                 wait_s = 0.0
                 try:
-                    version = await self._watch(version or await self._list())
+                    resume_version = await self._watch_once(resume_version or await self._relist())
                 except KubernetesError as error:
-                    version, wait_s = "", _retry_after_s(error)
-                    self._fail(error)
+                    resume_version, wait_s = "", _retry_after_s(error)
+                    self._set_error(error)
                     # The kubeconfig may have a new server or CA by the next attempt.
                     self._session.disconnect()
                 if self._attempts:
@@ -138,18 +138,18 @@ class ObjectWatch(Generic[V]):
         """List the objects and test the permission to watch them, for ``dnslb check``."""
         try:
             with trio.move_on_after(_READ_ONCE_S_MAX):
-                (await self._open_watch(await self._list())).close()
+                (await self._open_watch(await self._relist())).close()
                 self._set_failure(None)
                 return
-            self._fail(KubernetesTemporary(f"Listing timed out after {_READ_ONCE_S_MAX:g} s."))
+            self._set_error(KubernetesTemporary(f"Listing timed out after {_READ_ONCE_S_MAX:g} s."))
         except KubernetesError as error:
-            self._fail(error)
+            self._set_error(error)
         finally:
             self._session.disconnect()
 
     def _connect(self) -> ApiServerConnection:
         """Load the client configuration. Runs in a thread."""
-        require_package(K8S_FEATURE)
+        require_package(K8S_FEATURE_NAME)
         from dnslb.net.kubernetes.connection import ApiServerConnection  # noqa: PLC0415 - lazy
 
         path, context = self._kubeconfigs.choose(self.source.kubeconfig, self.source.context)
@@ -157,7 +157,7 @@ class ObjectWatch(Generic[V]):
         # The advice for a missing service account is the alert's next step, not part of the error.
         return ApiServerConnection(path, outside_pod_advice="", context=context)
 
-    async def _list(self) -> str:
+    async def _relist(self) -> str:
         """Replace the known objects with a complete list, and return its resource version."""
         objects: dict[str, V] = {}
         request = SourceRequest("list", self.source)
@@ -203,17 +203,17 @@ class ObjectWatch(Generic[V]):
                 return await _with_timeout(request, send)
             except KubernetesThrottled as error:
                 if retry_count >= _RETRIES_BEFORE_ALERT:
-                    self._fail(error)
+                    self._set_error(error)
                 await trio.sleep(
                     max(_retry_after_s(error), BACKOFF.delay_s(retry_count + 1, random.random()))
                 )
         return await _with_timeout(request, send)
 
-    async def _watch(self, version: str) -> str:
+    async def _watch_once(self, resource_version: str) -> str:
         """Apply the events of one watch; return the version to resume from, or "" to list again."""
         try:
-            stream = await self._open_watch(version)
-        except VersionExpired:
+            stream = await self._open_watch(resource_version)
+        except ResourceVersionExpired:
             return ""
         if self._short_watch_count < _SHORT_WATCHES_MAX:
             self._set_failure(None)
@@ -222,9 +222,9 @@ class ObjectWatch(Generic[V]):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._mark_watch_healthy)
             try:
-                version = await self._apply_events(stream, version)
+                resource_version = await self._apply_events(stream, resource_version)
             except KubernetesError as error:
-                failure, version = error, ""
+                failure, resource_version = error, ""
             finally:
                 stream.close()
             nursery.cancel_scope.cancel()
@@ -238,39 +238,39 @@ class ObjectWatch(Generic[V]):
                 f"Endpoint changes are detected late, because the {request} "
                 "keeps being closed within seconds."
             )
-        return version
+        return resource_version
 
-    async def _apply_events(self, stream: WatchStream, version: str) -> str:
+    async def _apply_events(self, stream: WatchStream, resource_version: str) -> str:
         """Apply events until the stream ends or breaks, and return the last version."""
         request = SourceRequest("watch", self.source)
         while True:
             try:
                 line = await stream.next_line()
             except KubernetesTemporary:
-                return version  # Only the connection was lost.
+                return resource_version  # Only the connection was lost.
             if line is None:
-                return version
-            event, raw = request.decode_event(line)
-            metadata, value = self._decode_object(request, raw)
-            self._apply_event(event, metadata.key, value)
-            version = metadata.resource_version
+                return resource_version
+            event_type, raw_object = request.decode_event(line)
+            metadata, value = self._decode_object(request, raw_object)
+            self._apply_event(event_type, metadata.key, value)
+            resource_version = metadata.resource_version
 
     async def _mark_watch_healthy(self) -> None:
         await trio.sleep(HEALTHY_WATCH_S_MIN)
         self._attempts = self._short_watch_count = 0
         self._set_failure(None)
 
-    def _apply_event(self, event: str, key: str, value: V) -> None:
+    def _apply_event(self, event_type: str, key: str, value: V) -> None:
         assert self.objects is not None
-        if event == "DELETED":
+        if event_type == "DELETED":
             self.objects.pop(key, None)
             self._on_change()
-        elif event != "BOOKMARK" and value != self.objects.get(key):
+        elif event_type != "BOOKMARK" and value != self.objects.get(key):
             self.objects[key] = value
             self._on_change()
 
-    def _fail(self, error: KubernetesError) -> None:
-        self._is_late = isinstance(error, _ShortWatchesError)
+    def _set_error(self, error: KubernetesError) -> None:
+        self._is_failure_only_delay = isinstance(error, _ShortWatchesError)
         self._set_failure(advice.request_problem(self._url, self.effective_source, error))
 
     def _set_failure(self, failure: SourceProblem | None) -> None:
@@ -282,14 +282,14 @@ class ObjectWatch(Generic[V]):
 class SourceWatch(ObjectWatch[Listing]):
     """The current endpoints of one Kubernetes discovery source, kept up to date by `run`."""
 
-    def __init__(self, source: KubernetesSource, kubeconfigs: KubeconfigChoice) -> None:
-        super().__init__(source, kubeconfigs, _read_listing, source.place, self._note_change)
+    def __init__(self, source: KubernetesSource, kubeconfigs: KubeconfigSelector) -> None:
+        super().__init__(source, kubeconfigs, _decode_listing, source.place, self._signal_change)
         # The names that use this source, and those of them that are CNAMEs.
         self.own_names: frozenset[str] = frozenset()
         self._cnames: list[str] = []
-        self._nodes: dict[str, CheckedNode] = {}
+        self._nodes_by_ip: dict[str, CheckedNode] = {}
         # Set whenever `listing` or `problem` may have changed, but not for other object changes.
-        self.changes: Watchable[None] = Watchable(None)
+        self.change_signal: Watchable[None] = Watchable(None)
         self._merged_listing: Listing | None = None
 
     def set_loadbalancers(self, lbs: Iterable[LoadBalancer]) -> None:
@@ -297,7 +297,7 @@ class SourceWatch(ObjectWatch[Listing]):
         source_lbs = [lb for lb in lbs if self.source.place in lb.places]
         self.own_names = frozenset(plain_name(lb.name) for lb in source_lbs)
         self._cnames = [lb.name for lb in source_lbs if lb.policy.is_cname]
-        self._note_change()
+        self._signal_change()
 
     @property
     def listing(self) -> Listing:
@@ -307,10 +307,10 @@ class SourceWatch(ObjectWatch[Listing]):
         return self._merged_listing
 
     @property
-    def nodes(self) -> Mapping[str, CheckedNode]:
+    def nodes_by_address(self) -> Mapping[str, CheckedNode]:
         """The nodes, by the internal address at which they are checked."""
-        self._nodes = self._nodes or {node.host: node for node in self.listing.nodes}
-        return self._nodes
+        self._nodes_by_ip = self._nodes_by_ip or {node.host: node for node in self.listing.nodes}
+        return self._nodes_by_ip
 
     @property
     def problem(self) -> SourceProblem | None:
@@ -324,22 +324,22 @@ class SourceWatch(ObjectWatch[Listing]):
     def warnings(self, watches: Mapping[str, SourceWatch]) -> list[SourceProblem]:
         """Return the warnings and then the notices of a source that works, given all sources."""
         warnings = list(advice.status_warnings(self.source, self.listing, self._cnames))
-        if self.nodes:
-            nodes = {url: watch.nodes for url, watch in watches.items()}
-            warnings += advice.shared_address_warning(self.source.place, nodes)
+        if self.nodes_by_address:
+            nodes_by_source = {url: watch.nodes_by_address for url, watch in watches.items()}
+            warnings += advice.shared_address_warning(self.source.place, nodes_by_source)
         if self.listing.skip_reasons:
             warnings.append(
                 advice.listing_problem(self.source.place, self.effective_source, self.listing, 0)
             )
         return sorted(warnings, key=lambda warning: warning.severity == "info")
 
-    def _note_change(self) -> None:
-        self._merged_listing, self._nodes = None, {}
-        self.changes.set(None)
+    def _signal_change(self) -> None:
+        self._merged_listing, self._nodes_by_ip = None, {}
+        self.change_signal.set(None)
 
 
-def _read_listing(request: SourceRequest, raw: msgspec.Raw) -> tuple[Metadata, Listing]:
-    api_object = request.decode(raw, ApiObject)
+def _decode_listing(request: SourceRequest, raw_object: msgspec.Raw) -> tuple[Metadata, Listing]:
+    api_object = request.decode(raw_object, ApiObject)
     return api_object.metadata, listing_of(request.source, api_object)
 
 

@@ -14,31 +14,31 @@ from dnslb.model.votes.health import UNKNOWN, UP
 
 
 def agent_alerts(
-    agents: tuple[AgentView, ...], settings: Settings, started: bool, restarting: Collection[str]
+    agents: tuple[AgentView, ...], settings: Settings, is_started: bool, restarting: Collection[str]
 ) -> list[StatusAlert]:
     """Return the alerts about agents: no quorum, not reporting, or suspect.
 
-    ``started`` is true once the agents have had time for their first report. ``restarting`` names
-    the agents that stopped reporting so recently that they may be restarting.
+    ``is_started`` is true once the agents have had time for their first report. ``restarting``
+    names the agents that stopped reporting so recently that they may be restarting.
     """
-    alerts, fresh = [], sum(agent.fresh for agent in agents)
-    if started and agents and fresh < settings.quorum:
-        severity: Severity = "critical" if fresh + len(restarting) < settings.quorum else "info"
-        problem, step = _describe_no_quorum(agents, fresh, settings)
+    alerts, up_count = [], sum(agent.fresh for agent in agents)
+    if is_started and agents and up_count < settings.quorum:
+        severity: Severity = "critical" if up_count + len(restarting) < settings.quorum else "info"
+        problem, advice = _describe_no_quorum(agents, up_count, settings)
         text = f"{problem} health is unknown and failover is not possible"
-        alerts.append(StatusAlert.new(severity, Kind.NO_QUORUM_OF_AGENTS, "agents", text, step))
+        alerts.append(StatusAlert.new(severity, Kind.NO_QUORUM_OF_AGENTS, "agents", text, advice))
     for agent in agents:
         severity, kind, text = "warning", Kind.AGENT_SUSPECT, agent.sentence
-        step = _agent_next_step(agent, is_anchor_seen=fresh > 0)
-        step += _ping_advice(settings) if _reaches_no_anchor(agent) else ""
-        if started and not agent.fresh:
+        advice = _agent_next_step(agent, is_anchor_reachable=up_count > 0)
+        advice += _ping_advice(settings) if _reaches_no_anchor(agent) else ""
+        if is_started and not agent.fresh:
             severity = "info" if agent.name in restarting else "warning"
             kind, text = Kind.AGENT_SILENT, f"agent {agent.sentence}"
         elif not agent.suspect:
-            if not (started and _has_no_vote(agent, settings)):
+            if not (is_started and _has_no_vote(agent, settings)):
                 continue
-            text, step = _describe_no_vote(agent)
-        alerts.append(StatusAlert.new(severity, kind, agent.name, text, step))
+            text, advice = _describe_no_vote(agent)
+        alerts.append(StatusAlert.new(severity, kind, agent.name, text, advice))
     return alerts
 
 
@@ -67,7 +67,7 @@ def _describe_no_quorum(
             "network"
         )
         if len(agents) == 1:
-            step = _agent_next_step(agents[0], is_anchor_seen=False)
+            step = _agent_next_step(agents[0], is_anchor_reachable=False)
     if len(agents) > 1:
         return f"{fresh_count} of {len(agents)} agents {state} (quorum {settings.quorum}), so", step
     problem = "has a skewed clock" if _is_skewed(agents[0]) else problem
@@ -84,7 +84,7 @@ def _ping_advice(settings: Settings) -> str:
 
 
 def startup_gate_alerts(
-    why: str, agents: Sequence[AgentView], settings: Settings
+    msg: str, agents: Sequence[AgentView], settings: Settings
 ) -> list[StatusAlert]:
     """Return the alert for writes that are still blocked at startup although enough agents report.
 
@@ -93,13 +93,13 @@ def startup_gate_alerts(
     fresh_agents = [agent for agent in agents if agent.fresh]
     if len(fresh_agents) < settings.quorum:
         return []  # Too few agents are reporting, and `agent_alerts` already has an alert for that.
-    late = [agent.name for agent in fresh_agents if agent.report and not agent.report.complete]
+    laggards = [agent.name for agent in fresh_agents if agent.report and not agent.report.complete]
     step = (
         "the first round of health checks has not finished; check the log and CPU load of "
-        f"{join_limited(late, 3) if late else 'the agents'}"
+        f"{join_limited(laggards, 3) if laggards else 'the agents'}"
     )
     return [
-        StatusAlert.new("critical", Kind.GATE_CLOSED, "agents", f"failover is blocked: {why}", step)
+        StatusAlert.new("critical", Kind.GATE_CLOSED, "agents", f"failover is blocked: {msg}", step)
     ]
 
 
@@ -107,7 +107,7 @@ def _is_skewed(agent: AgentView) -> bool:
     return abs(agent.skew_s or 0.0) > SKEW_S_MAX
 
 
-def _agent_next_step(agent: AgentView, *, is_anchor_seen: bool) -> str:
+def _agent_next_step(agent: AgentView, *, is_anchor_reachable: bool) -> str:
     """Return the advice for an alert about an agent whose network seems broken or whose votes are
     ignored.
     """
@@ -115,8 +115,8 @@ def _agent_next_step(agent: AgentView, *, is_anchor_seen: bool) -> str:
     # healthd's clock may be the wrong one.
     via_etcd = agent.report is not None and agent.report.via == "etcd"
     if _is_skewed(agent):
-        clocks = f"the clock of agent {agent.name}{' and of its healthd' * via_etcd}"
-        return f"synchronize {clocks} and this host's clock with NTP"
+        clocks_text = f"the clock of agent {agent.name}{' and of its healthd' * via_etcd}"
+        return f"synchronize {clocks_text} and this host's clock with NTP"
     if agent.suspect:
         return (
             f"from the host of agent {agent.name}, try to connect to an endpoint that the "
@@ -124,7 +124,7 @@ def _agent_next_step(agent: AgentView, *, is_anchor_seen: bool) -> str:
         )
     if agent.is_disregarded:
         step = f"check the network on the host of agent {agent.name}"
-        return step if is_anchor_seen else f"check that the anchors are up; if so, {step}"
+        return step if is_anchor_reachable else f"check that the anchors are up; if so, {step}"
     step = f"check the process, log, network, certificate and clock of agent {agent.name}"
     return (
         f"{step}; also check the clock of the healthd that relays its reports" if via_etcd else step
@@ -150,10 +150,10 @@ def _has_no_vote(agent: AgentView, settings: Settings) -> bool:
 def _describe_no_vote(agent: AgentView) -> tuple[str, str]:
     """Describe an agent without votes, with its most frequent reason; add the next step."""
     text, report = f"all health checks of agent {agent.name} are inconclusive", agent.report
-    given = report.reasons.items() if report is not None else ()
-    reasons = Counter(cause for i, cause in given if report and report.votes[i] == UNKNOWN)
-    for top_reason, _ in reasons.most_common(1):
+    entries = report.reasons.items() if report is not None else ()
+    reason_counts = Counter(cause for i, cause in entries if report and report.votes[i] == UNKNOWN)
+    for top_reason, _ in reason_counts.most_common(1):
         if reason := top_reason.detail if top_reason.kind == "not-checked" else str(top_reason):
-            step = f"fix the reported problem on the host of agent {agent.name}"
-            return f"{text}: {reason}", step
+            next_step = f"fix the reported problem on the host of agent {agent.name}"
+            return f"{text}: {reason}", next_step
     return text, f"check the network on the host of agent {agent.name}"

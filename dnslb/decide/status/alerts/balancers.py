@@ -18,52 +18,52 @@ def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[Sta
     """Return the alerts about the health and configuration of one load balancer."""
     lb = settings.by_name.get(view.name)
     if view.frozen is not None:
-        step = "run dnslbctl reload to retry, and report this as a bug in dnslb"
+        next_step = "run dnslbctl reload to retry, and report this as a bug in dnslb"
         if lb is not None and lb.fault:
-            step = "fix the configuration, then run dnslbctl reload"
+            next_step = "fix the configuration, then run dnslbctl reload"
         text = f"{view.name} cannot fail over, because dnslb has stopped updating it: {view.frozen}"
-        return [StatusAlert.new("critical", Kind.FROZEN, view.name, text, step)]
+        return [StatusAlert.new("critical", Kind.FROZEN, view.name, text, next_step)]
     config_alerts = _configuration_alerts(lb, view, settings) if lb and settings.providers else ()
     return [*config_alerts, *_health_alerts(view, settings), *_override_alerts(view, settings)]
 
 
 def _override_alerts(view: LoadBalancerView, settings: Settings) -> Iterator[StatusAlert]:
     """Yield the alerts about drains and force-downs that may not do what the operator meant."""
-    if shown := view.last_resorts:
+    if addrs := view.last_resorts:
         text = (
-            f"{view.name}: {join_limited(shown, 3)} {is_or_are(shown)} drained, but published as "
+            f"{view.name}: {join_limited(addrs, 3)} {is_or_are(addrs)} drained, but published as "
             "a last resort, because no other endpoint is healthy"
         )
-        step = "before you stop a drained server, repair or add another endpoint"
-        yield StatusAlert.new("warning", Kind.DRAIN_IGNORED, view.name, text, step)
-    for first in view.stale_overrides[:1]:
-        endpoint_text = "an earlier endpoint" if first.endpoint == first.target else first.endpoint
+        next_step = "before you stop a drained server, repair or add another endpoint"
+        yield StatusAlert.new("warning", Kind.DRAIN_IGNORED, view.name, text, next_step)
+    for entry in view.stale_overrides[:1]:
+        endpoint_text = "an earlier endpoint" if entry.endpoint == entry.target else entry.endpoint
         text = (
-            f"{view.name}: {first.target} may now be another server, but is still "
-            f"{explanations.describe_override(first)}; that override was set for {endpoint_text}"
+            f"{view.name}: {entry.target} may now be another server, but is still "
+            f"{explanations.describe_override(entry)}; that override was set for {endpoint_text}"
         )
         if other_targets := [entry.target for entry in view.stale_overrides[1:]]:
             text += f"; the same applies to {join_limited(other_targets, 3)}"
-        step = (
-            f"if it is the same server, repeat the {first.kind} of {first.target}; otherwise run "
-            f"{explanations.clear_command(first, settings)}"
+        next_step = (
+            f"if it is the same server, repeat the {entry.kind} of {entry.target}; otherwise run "
+            f"{explanations.clear_command(entry, settings)}"
         )
-        yield StatusAlert.new("warning", Kind.ADDRESS_REUSED, view.name, text, step)
+        yield StatusAlert.new("warning", Kind.ADDRESS_REUSED, view.name, text, next_step)
 
 
 def _configuration_alerts(
     lb: LoadBalancer, view: LoadBalancerView, settings: Settings
 ) -> Iterator[StatusAlert]:
     """Yield the alerts about settings that weaken failover, including a long TTL."""
-    for one in find_config_warnings(lb, view.desired, settings.by_name):
-        yield StatusAlert.new("warning", one.kind, view.name, one.sentence, one.next_step)
+    for issue in find_config_warnings(lb, view.desired, settings.by_name):
+        yield StatusAlert.new("warning", issue.kind, view.name, issue.sentence, issue.next_step)
     ttl_min = settings.provider_of(view.name).capabilities.ttl_min
     ttl_min = view.ttl if view.ttl_is_minimum else ttl_min
     # An external edit that dnslb is about to revert neither raises nor resolves this alert.
     is_reverted = lb.policy.keeps_ttl and settings.drift == "restore"
     ttl = (view.owned_ttl if is_reverted else None) or view.ttl
-    if view.published and (slow := long_ttl(view.name, lb.policy, ttl, ttl_min)):
-        yield StatusAlert.new("info", slow.kind, view.name, slow.sentence, slow.next_step)
+    if view.published and (warning := long_ttl(view.name, lb.policy, ttl, ttl_min)):
+        yield StatusAlert.new("info", warning.kind, view.name, warning.sentence, warning.next_step)
 
 
 def _health_alerts(view: LoadBalancerView, settings: Settings) -> Iterator[StatusAlert]:
@@ -72,32 +72,32 @@ def _health_alerts(view: LoadBalancerView, settings: Settings) -> Iterator[Statu
     if view.state == "down":
         text = f"{name} is down: {_describe_all_down(view)}"
         yield StatusAlert.new("critical", Kind.ALL_DOWN, name, text, why_command)
-    elif view.unserved:
+    elif view.is_unserved:
         pass  # DNS does not serve this name's records, and the zone's alert already explains why.
     elif view.state == "unknown":
         severity: Severity = "info" if view.is_new else "warning"
         yield StatusAlert.new(severity, Kind.UNKNOWN, name, f"{name}: {view.sentence}", why_command)
     elif view.state == "degraded":
         text = f"{name} is degraded: {view.living} of {view.total} endpoints healthy"
-        if isinstance(minimum := settings.warn_below, float):
-            minimum = share_of(minimum, view.total)
-        severity = "warning" if 0 < view.down_count > view.total - minimum else "info"
+        if isinstance(healthy_min := settings.warn_below, float):
+            healthy_min = share_of(healthy_min, view.total)
+        severity = "warning" if 0 < view.down_count > view.total - healthy_min else "info"
         yield StatusAlert.new(severity, Kind.DEGRADED, name, text, why_command)
-    if family := " and ".join(view.families_lost):
-        effect = "" if view.published is None else f", so it has no {family} record in DNS"
-        text = f"{name}: all {family} addresses are down{effect}"
+    if families_text := " and ".join(view.families_lost):
+        effect = "" if view.published is None else f", so it has no {families_text} record in DNS"
+        text = f"{name}: all {families_text} addresses are down{effect}"
         yield StatusAlert.new("warning", Kind.FAMILY_DOWN, name, text, why_command)
     if view.ignored_cordons:
-        step = "before you evict pods or shut down the node, uncordon or add another node"
+        advice = "before you evict pods or shut down the node, uncordon or add another node"
         text = f"{name}: {view.ignored_cordons}"
-        yield StatusAlert.new("warning", Kind.CORDON_IGNORED, name, text, step)
+        yield StatusAlert.new("warning", Kind.CORDON_IGNORED, name, text, advice)
     if view.awaited:
         text = (
             f"{name}: waiting for health check results for {join_limited(view.awaited, 3)}; until "
             "then, the old addresses that were removed from the configuration stay in DNS"
         )
-        step = "check that the agents have the same configuration and can reach the new address"
-        yield StatusAlert.new("warning", Kind.AWAITED, name, text, step)
+        advice = "check that the agents have the same configuration and can reach the new address"
+        yield StatusAlert.new("warning", Kind.AWAITED, name, text, advice)
     if view.disputed and view.state != "unknown":
         text = (
             f"{name}: the agents disagree on the health of {join_limited(view.disputed, 3)} (no "
@@ -108,23 +108,23 @@ def _health_alerts(view: LoadBalancerView, settings: Settings) -> Iterator[Statu
 
 def _describe_all_down(view: LoadBalancerView) -> str:
     """Say why a name is down, and what DNS has for it."""
-    if view.unserved:
+    if view.is_unserved:
         return "no endpoint is healthy"
-    published, desired = set(view.published or ()), set(view.desired)
+    published_addrs, desired_addrs = set(view.published or ()), set(view.desired)
     # The sentence already says what DNS has if that is nothing, or exactly what is kept.
-    if published == desired and (view.rule == "keep" or not published):
+    if published_addrs == desired_addrs and (view.rule == "keep" or not published_addrs):
         return view.sentence
-    if view.rule == "keep" and view.published and published < desired:
+    if view.rule == "keep" and view.published and published_addrs < desired_addrs:
         # The sentence describes a write that is still pending.
         address_list = join_limited(view.published, 3)
-        stay_verb = "stays" if len(published) == 1 else "stay"
+        stay_verb = "stays" if len(published_addrs) == 1 else "stay"
         return f"no endpoint is healthy; {address_list} {stay_verb} in DNS as a last resort"
     return view.sentence + published_suffix(view)
 
 
 def published_suffix(view: LoadBalancerView) -> str:
     """Return a closing clause on what DNS has for a name that is down, or "" if that is unknown."""
-    if view.published is None or view.unserved:
+    if view.published is None or view.is_unserved:
         return ""
     if not view.published:
         return "; the name has no record of its own in DNS"
@@ -134,15 +134,15 @@ def published_suffix(view: LoadBalancerView) -> str:
     return f"; DNS {'still' if view.rule == 'keep' else 'now'} has {address_list}"
 
 
-def check_detection_alert(name: str, sentence: str, next_step: str) -> StatusAlert:
+def check_detection_alert(name: str, message: str, next_step: str) -> StatusAlert:
     """Return the alert for a problem with the auto-detected check of a name."""
-    return StatusAlert.new("warning", Kind.VISITORS, name, sentence, next_step)
+    return StatusAlert.new("warning", Kind.VISITORS, name, message, next_step)
 
 
-def disagreements_alert(names: int) -> StatusAlert:
+def disagreements_alert(count: int) -> StatusAlert:
     """Return the summary alert for several load balancers on which the agents disagree."""
     text = (
-        f"the agents disagree on the health of endpoints in {names} load balancers (no majority), "
+        f"the agents disagree on the health of endpoints in {count} load balancers (no majority), "
         "so those endpoints' records are unchanged"
     )
     return StatusAlert.new("info", Kind.DISAGREEMENTS, "verdicts", text, "dnslbctl endpoints")
@@ -151,18 +151,18 @@ def disagreements_alert(names: int) -> StatusAlert:
 def site_alerts(sites: Iterable[SiteView]) -> list[StatusAlert]:
     """Return an alert for each site that is down, degraded or overridden."""
     alerts = []
-    for name, names, counts, override in sites:
-        where = plural(names, "name")
+    for name, name_count, counts, override in sites:
+        impact = plural(name_count, "name")
         if counts.dead == counts.total:
-            text = f"site {name} is down: none of its addresses is healthy, which affects {where}"
-            step = "check the site, and the network path from the agents to it"
-            alerts.append(StatusAlert.new("warning", Kind.SITE_DOWN, name, text, step))
+            text = f"site {name} is down: none of its addresses is healthy, which affects {impact}"
+            next_step = "check the site, and the network path from the agents to it"
+            alerts.append(StatusAlert.new("warning", Kind.SITE_DOWN, name, text, next_step))
         elif override is not None:
             text = f"site {name} is {explanations.describe_override(override)}"
-            step = f"dnslbctl clear {override.endpoint}"
-            alerts.append(StatusAlert.new("info", Kind.SITE_OVERRIDDEN, name, text, step))
+            next_step = f"dnslbctl clear {override.endpoint}"
+            alerts.append(StatusAlert.new("info", Kind.SITE_OVERRIDDEN, name, text, next_step))
         elif counts.dead:
             text = f"site {name} is degraded: {counts.dead} of {counts.total} addresses down"
-            step = f"dnslbctl endpoints --site {name} --state down"
-            alerts.append(StatusAlert.new("info", Kind.SITE_DEGRADED, name, text, step))
+            next_step = f"dnslbctl endpoints --site {name} --state down"
+            alerts.append(StatusAlert.new("info", Kind.SITE_DEGRADED, name, text, next_step))
     return alerts

@@ -35,7 +35,7 @@ _REPLACE_CNAME_ADVICE = "replace the CNAME with address records, or remove the n
 _REPLACE_ADDRESSES_ADVICE = (
     'replace the address records with a CNAME to one of the targets, or remove record = "CNAME"'
 )
-_TYPE_CONFLICTS = {
+_TYPE_CONFLICT_TEXTS = {
     "cname": (
         _IS_CNAME,
         f'{_REPLACE_CNAME_ADVICE}; to fail over between host names instead, set record = "CNAME"',
@@ -60,7 +60,7 @@ def held_change_alerts(held_changes: Iterable[HeldChange], settings: Settings) -
     Addresses that await manual failback share one alert per site or, without a site, per name.
     """
     alerts = []
-    failbacks: dict[str, set[str]] = {}
+    failbacks_by_subject: dict[str, set[str]] = {}
     for held_change in held_changes:
         id_, change = held_change.id, held_change.change
         facts = AlertFacts(held_ids=(id_,), shown_subject=held_change.lb)
@@ -76,7 +76,7 @@ def held_change_alerts(held_changes: Iterable[HeldChange], settings: Settings) -
             for address in held_change.addresses:
                 site = settings.site_of((held_change.lb, address))
                 subject = to_subject(site) if site else held_change.lb
-                failbacks.setdefault(subject, set()).add(address)
+                failbacks_by_subject.setdefault(subject, set()).add(address)
             continue
         severity: Severity = "critical" if held_change.kind == "withdrawal" else "warning"
         step = legacy_text.approve_step([id_], f"or dnslbctl drop {id_} to reject it")
@@ -93,7 +93,7 @@ def held_change_alerts(held_changes: Iterable[HeldChange], settings: Settings) -
             )
         kind = Kind(f"held-{held_change.kind}")
         alerts.append(StatusAlert.new(severity, kind, id_, change.reason, step, facts))
-    for subject, addresses in failbacks.items():
+    for subject, addresses in failbacks_by_subject.items():
         text = f"{subject}: {describe_pending_failback(sorted(addresses))}"
         step = legacy_text.approve_step([subject], f"or dnslbctl drop {subject} to reject it")
         facts = AlertFacts(held_ids=(subject,))
@@ -103,13 +103,13 @@ def held_change_alerts(held_changes: Iterable[HeldChange], settings: Settings) -
 
 def _describe_effect(change: ChangeView) -> str:
     """Describe what a change does, with past participles, e.g. ``withdrawn 192.0.2.1``."""
-    old_values, after = set(change.before), set(change.after)
-    parts = [
+    old_values, addrs = set(change.before), set(change.after)
+    clauses = [
         f"{action} {join_limited(sorted(addresses))}"
-        for action, addresses in (("added", after - old_values), ("withdrawn", old_values - after))
+        for action, addresses in (("added", addrs - old_values), ("withdrawn", old_values - addrs))
         if addresses
     ]
-    return " and ".join(parts) or f"set the TTL to {change.ttl}"
+    return " and ".join(clauses) or f"set the TTL to {change.ttl}"
 
 
 def leader_lacks_names_alert(names: Sequence[str]) -> StatusAlert:
@@ -121,25 +121,25 @@ def leader_lacks_names_alert(names: Sequence[str]) -> StatusAlert:
         "in the leader's, so healthy addresses are not published and failed ones stay in DNS"
         f"{scope_text if len(tables) == len(names) else ''}"
     )
-    step = (
+    next_step = (
         "give all Raft voters the same configuration and reload them; if the removal is intended "
         f"and a voter is down, run dnslbctl release {tables[0] if tables else 'NAME'}"
     )
-    return StatusAlert.new("critical", Kind.LEADER_LACKS_NAME, "configuration", text, step)
+    return StatusAlert.new("critical", Kind.LEADER_LACKS_NAME, "configuration", text, next_step)
 
 
 def released_name_alerts(
     names: Iterable[str],
-    operator: OperatorState,
+    operator_state: OperatorState,
     zones: ZoneRegistry,
     deletion_states: Mapping[str, DeletionState],
 ) -> list[StatusAlert]:
     """Return an alert for each name that has records of ours but is no longer configured."""
     alerts = []
     for name in names:
-        state = None if name in operator.deletions else deletion_states.get(name)
-        if state and (state.tombstone or zones.published_addresses(name) != ()):
-            alerts.append(undeclared_name_alert(name, state))
+        deletion_state = None if name in operator_state.deletions else deletion_states.get(name)
+        if deletion_state and (deletion_state.tombstone or zones.published_addresses(name) != ()):
+            alerts.append(undeclared_name_alert(name, deletion_state))
             continue
         # Another instance with the same owner id may manage this name, because the ownership marker
         # lists its names too. The advice therefore warns against deleting records that are still in
@@ -148,7 +148,7 @@ def released_name_alerts(
             f"{name} is not in the configuration, but dnslb still owns its records; they stay in "
             "DNS without failover"
         )
-        step = (
+        next_step = (
             "if that is unintended, restore the name and run dnslbctl reload; otherwise run "
             f"dnslbctl release {name} to give up ownership and keep the records; if no other "
             "dnslb manages them, you can add --delete to remove them"
@@ -158,48 +158,48 @@ def released_name_alerts(
                 f"{name} is not in the configuration, but dnslb still owns the name; it has no "
                 "addresses in DNS"
             )
-            step = f"to give up ownership and clear this alert, run dnslbctl release {name}"
-        if (request := operator.deletions.get(name)) is not None:
+            next_step = f"to give up ownership and clear this alert, run dnslbctl release {name}"
+        if (request := operator_state.deletions.get(name)) is not None:
             text = (
                 f"{request.by} requested deletion of the records of {name}, but they have not "
                 "been deleted yet"
             )
-            step = (
+            next_step = (
                 "to cancel the deletion (for example, if the zone no longer exists), run dnslbctl "
                 f"release {name}"
             )
-        alerts.append(StatusAlert.new("warning", Kind.RELEASED, name, text, step))
+        alerts.append(StatusAlert.new("warning", Kind.RELEASED, name, text, next_step))
     return alerts
 
 
 def reverted_drift_alerts(
-    reverts: Iterable[ChangeView], held: Mapping[str, HeldChange], settings: Settings, now: Now
+    reverts: Iterable[ChangeView], holds: Mapping[str, HeldChange], settings: Settings, now: Now
 ) -> list[StatusAlert]:
     """Return an alert for each RRset where dnslb reverted an external change recently.
 
     The alert stays for `_REVERT_ALERT_S`, so that operators who were not watching still see it.
-    ``held`` has the held changes by id.
+    ``holds`` has the held changes by id.
     """
-    alerts: dict[str, StatusAlert] = {}
+    alerts_by_rrset: dict[str, StatusAlert] = {}
     for change in reverts:
         assert change.applied_wall is not None
         if (
             now.wall - change.applied_wall < _REVERT_ALERT_S
-            and (key := str(change.key)) not in alerts
+            and (key := str(change.key)) not in alerts_by_rrset
         ):
             edit = describe_external_edit(change.before, change.after, is_past=True)
-            at = format_time(change.applied_wall)
-            text = f"{key} was changed outside dnslb{edit}; dnslb restored it at {at}"
-            if foreign_addresses := _foreign_addresses_left(change, held.values(), settings):
+            ts = format_time(change.applied_wall)
+            text = f"{key} was changed outside dnslb{edit}; dnslb restored it at {ts}"
+            if foreign_addresses := _foreign_addresses_left(change, holds.values(), settings):
                 text = (
-                    f"{key} was changed outside dnslb{edit}; dnslb partly restored it at {at}, but "
+                    f"{key} was changed outside dnslb{edit}; dnslb partly restored it at {ts}, but "
                     f"does not remove {join_limited(foreign_addresses)} without approval"
                 )
             lb = settings.by_name.get(change.key.name)
-            where = "where the name is declared" if lb and lb.table else "in dnslb's configuration"
-            step = f"find out what changed it; make permanent changes {where}"
-            alerts[key] = StatusAlert.new("info", DRIFT_RESTORED, key, text, step)
-    return list(alerts.values())
+            place = "where the name is declared" if lb and lb.table else "in dnslb's configuration"
+            next_step = f"find out what changed it; make permanent changes {place}"
+            alerts_by_rrset[key] = StatusAlert.new("info", DRIFT_RESTORED, key, text, next_step)
+    return list(alerts_by_rrset.values())
 
 
 def _foreign_addresses_left(
@@ -207,17 +207,17 @@ def _foreign_addresses_left(
 ) -> list[str]:
     """Return the externally added addresses that a restore kept because their removal is held."""
     lb = settings.by_name.get(change.key.name)
-    configured = {endpoint.address for endpoint in lb.endpoints} if lb is not None else set()
-    if not (kept := set(change.before).intersection(change.after) - configured):
+    configured_ips = {endpoint.address for endpoint in lb.endpoints} if lb is not None else set()
+    if not (ips := set(change.before).intersection(change.after) - configured_ips):
         return []
-    return sorted({a for one in held if one.change.key == change.key for a in one.addresses & kept})
+    return sorted({a for h in held if h.change.key == change.key for a in h.addresses & ips})
 
 
 def problem_alert(problem: reasons.Problem) -> StatusAlert:
     """Return the alert for a problem that the planner found."""
     match problem:
         case reasons.TypeConflict(key, conflict, target):
-            text, step = _TYPE_CONFLICTS[conflict]
+            text, step = _TYPE_CONFLICT_TEXTS[conflict]
             text = f"{key.name} {text.format(target)}, so dnslb does not update it"
             return StatusAlert.new("critical", Kind.CNAME, key.name, text, step)
         case reasons.UpgradeWait(key, members):
@@ -227,18 +227,18 @@ def problem_alert(problem: reasons.Problem) -> StatusAlert:
                 f"0.4.0 or newer). These members are older or unreachable: {older_members}"
             )
             step = f"upgrade or start dnslb on {older_members}; dnslbctl members shows each version"
-        case reasons.ReportedEdit(key, actual, desired):
+        case reasons.ReportedEdit(key, actual_ips, desired):
             kind, subject = Kind.DRIFT, str(key)
             text = (
-                f"{key} was changed outside dnslb{describe_external_edit(actual, desired)}. It "
+                f"{key} was changed outside dnslb{describe_external_edit(actual_ips, desired)}. It "
                 f"should be {join_limited(desired)}, but dnslb does not restore it (drift = report)"
             )
             step = (
                 "fix the record manually, or set drift = restore so that dnslb reverts such changes"
             )
         case reasons.CompetingWriter(key):
-            kind, subject, (how, advice) = Kind.RIVAL_WRITER, str(key), _describe_repairs(problem)
-            text = f"another writer keeps changing {key}; dnslb {how}"
+            kind, subject, (note, advice) = Kind.RIVAL_WRITER, str(key), _describe_repairs(problem)
+            text = f"another writer keeps changing {key}; dnslb {note}"
             step = (
                 f"find and stop the other writer, then {advice}; if both must keep running, remove "
                 "the name from one of them"
@@ -248,11 +248,11 @@ def problem_alert(problem: reasons.Problem) -> StatusAlert:
             text = (
                 f"dnslb did not update {key}, because that would leave the name without any address"
             )
-        case reasons.SkippedDeletion(key, actual):
+        case reasons.SkippedDeletion(key, actual_ips):
             kind, subject = Kind.DRIFT, str(key)
             text = (
                 f"{key} was not deleted, because it was changed outside dnslb "
-                f"and now contains {join_limited(actual)}"
+                f"and now contains {join_limited(actual_ips)}"
             )
             step = f"delete it manually, or run dnslbctl release {key.name} to keep it"
         case reasons.UnsafePlan(zone, error):

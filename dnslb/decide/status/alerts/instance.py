@@ -15,24 +15,24 @@ def read_only_alerts(settings: Settings) -> list[StatusAlert]:
         return [StatusAlert.new("info", NO_PROVIDER, "dnslb", text, "configure a DNS provider")]
     if settings.providers and settings.dry_run:
         text = "dry run: changes are shown but not written to DNS"
-        step = "restart without --dry-run to write to DNS"
-        return [StatusAlert.new("info", Kind.DRY_RUN, "dnslb", text, step)]
+        next_step = "restart without --dry-run to write to DNS"
+        return [StatusAlert.new("info", Kind.DRY_RUN, "dnslb", text, next_step)]
     return []
 
 
 def fenced_out_alert(reason: str) -> StatusAlert:
     """Return the alert for an instance that stopped writing because it was fenced out."""
     text = f"this instance was fenced out and has stopped writing to DNS: {reason}"
-    step = (
+    next_step = (
         "stop either this instance or the other writer. If the other writer is permanently "
         "gone, run dnslb fence reset ZONE --config FILE, then restart this instance"
     )
-    return StatusAlert.new("critical", Kind.RESIGNED, "dnslb", text, step)
+    return StatusAlert.new("critical", Kind.RESIGNED, "dnslb", text, next_step)
 
 
-def state_store_alert(sentence: str) -> StatusAlert:
+def state_store_alert(reason: str) -> StatusAlert:
     """Return the alert for a state store that cannot be written."""
-    text = f"cannot save state, so DNS updates are blocked: {sentence}"
-    causes = (Kind.KUBERNETES, Kind.KUBERNETES_STATE, Kind.STATE_DIRECTORY)
-    facts = AlertFacts(causes=tuple((kind.value, "") for kind in causes))
+    text = f"cannot save state, so DNS updates are blocked: {reason}"
+    cause_kinds = (Kind.KUBERNETES, Kind.KUBERNETES_STATE, Kind.STATE_DIRECTORY)
+    facts = AlertFacts(causes=tuple((kind.value, "") for kind in cause_kinds))
     return StatusAlert.new("critical", Kind.STATE_STORE, "state", text, STORE_NEXT_STEP, facts)

@@ -38,7 +38,7 @@ class AddressStatus(NamedTuple):
     status: DnsStatus
     site: str
     address: str
-    endpoints: int
+    endpoint_count: int
 
 
 @dataclass(eq=False, slots=True)
@@ -50,48 +50,48 @@ class Outage:
     """The time of the first failure; -inf if the addresses were down from startup."""
     newest_mono: float
     """The time of the latest failure."""
-    names: dict[str, list[AddressStatus]] = field(default_factory=dict)
+    by_lb: dict[str, list[AddressStatus]] = field(default_factory=dict)
     """The failed addresses of each load balancer."""
-    statuses: dict[str, int] = field(default_factory=dict)
+    status_counts: dict[str, int] = field(default_factory=dict)
     """The number of failed endpoints by DNS status."""
-    sites: dict[str, int] = field(default_factory=dict)
+    by_site: dict[str, int] = field(default_factory=dict)
     """The number of failed endpoints by site."""
     addresses: dict[str, int] = field(default_factory=dict)
     """The number of failed endpoints by address."""
-    down: dict[str, None] = field(default_factory=dict)
+    down_lbs: dict[str, None] = field(default_factory=dict)
     """The affected load balancers that have no healthy endpoint left, as an ordered set."""
 
-    def put(self, name: str, failures: list[AddressStatus], *, down: bool) -> None:
+    def update_lb(self, name: str, failures: list[AddressStatus], *, is_down: bool) -> None:
         """Replace the failed addresses of the load balancer ``name``, and update the totals."""
-        self._count(self.names.pop(name, ()), -1)
-        self._count(failures, 1)
-        self.down.pop(name, None)
+        self._update_totals(self.by_lb.pop(name, ()), -1)
+        self._update_totals(failures, 1)
+        self.down_lbs.pop(name, None)
         if failures:
-            self.names[name] = failures
-            if down:
-                self.down[name] = None
+            self.by_lb[name] = failures
+            if is_down:
+                self.down_lbs[name] = None
 
-    def _count(self, failures: Iterable[AddressStatus], sign: int) -> None:
-        for status, site, address, endpoints in failures:
-            _add_count(self.statuses, status, sign * endpoints)
-            _add_count(self.sites, site, sign * endpoints)
-            _add_count(self.addresses, address, sign * endpoints)
+    def _update_totals(self, failures: Iterable[AddressStatus], sign: int) -> None:
+        for status, site, address, endpoint_count in failures:
+            _add_count(self.status_counts, status, sign * endpoint_count)
+            _add_count(self.by_site, site, sign * endpoint_count)
+            _add_count(self.addresses, address, sign * endpoint_count)
 
     @property
-    def endpoints(self) -> int:
-        return sum(self.statuses.values())
+    def endpoint_count(self) -> int:
+        return sum(self.status_counts.values())
 
     def restricted_to(self, names: Iterable[str]) -> Outage:
         """Return a copy that has only the failed addresses of the load balancers ``names``."""
         partial_outage = Outage(self.subject, self.first_mono, self.newest_mono)
         for name in names:
-            partial_outage.put(name, self.names[name], down=name in self.down)
+            partial_outage.update_lb(name, self.by_lb[name], is_down=name in self.down_lbs)
         return partial_outage
 
-    def covers_time(self, mono: float) -> bool:
-        """Return whether a failure at time ``mono`` is close enough to belong to this outage."""
+    def covers_time(self, failure_mono: float) -> bool:
+        """Return whether a failure at time ``failure_mono`` is close enough to belong to this outage."""
         latest_mono = min(self.newest_mono + OUTAGE_GAP_S, self.first_mono + OUTAGE_SPAN_S_MAX)
-        return self.first_mono - OUTAGE_GAP_S <= mono <= latest_mono
+        return self.first_mono - OUTAGE_GAP_S <= failure_mono <= latest_mono
 
 
 def _add_count(counts: dict[str, int], key: str, delta: int) -> None:
@@ -108,9 +108,9 @@ class HeldWithdrawals:
 
     ids: list[str] = field(default_factory=list)
     """The ids of the changes that await approval."""
-    changes: Counter[str] = field(default_factory=Counter)
+    n_changes: Counter[str] = field(default_factory=Counter)
     """For each load balancer, the number of changes that await approval."""
-    held: Counter[str] = field(default_factory=Counter)
+    held_by_lb: Counter[str] = field(default_factory=Counter)
     """For each load balancer, the number of endpoints whose withdrawal awaits approval."""
     rejected: Counter[str] = field(default_factory=Counter)
     """For each load balancer, the number of endpoints whose withdrawal an operator rejected."""

@@ -21,7 +21,7 @@ from dnslb.decide.status.alerts.outage import (
     HeldWithdrawals,
     Outage,
 )
-from dnslb.decide.status.alerts.outage_text import Blocker, build_outage_alert
+from dnslb.decide.status.alerts.outage_text import GetBlocker, build_outage_alert
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import (
@@ -54,7 +54,7 @@ class _FailedAddress(NamedTuple):
     outage: Outage
     was_published: bool
     """Whether the address was in DNS when it failed."""
-    endpoints: int
+    endpoint_count: int
 
 
 _NOTHING_HELD = HeldWithdrawals()
@@ -84,9 +84,9 @@ class OutageGrouper:
             served_by_name.setdefault(key.name, set()).update(addresses)
         self._replace_zone(self._served_addresses, zone, served_by_name)
 
-    def put_unconfirmed(self, zone: str, addresses: dict[str, set[str]]) -> None:
+    def put_unconfirmed(self, zone: str, addresses_by_name: dict[str, set[str]]) -> None:
         """Record, by name, the addresses that unconfirmed writes may have added to a zone."""
-        self._replace_zone(self._unconfirmed_addresses, zone, addresses)
+        self._replace_zone(self._unconfirmed_addresses, zone, addresses_by_name)
 
     def _replace_zone(
         self, by_zone: dict[str, dict[str, set[str]]], zone: str, addresses: dict[str, set[str]]
@@ -116,43 +116,43 @@ class OutageGrouper:
         self.revision += 1
         down_addresses = () if view is None else view.down_addresses
         zone = "" if view is None else view.zone or ""
-        served = self._served_addresses.get(zone, {}).get(name, ())
-        unconfirmed = self._unconfirmed_addresses.get(zone, {}).get(name, ())
+        dns_ips = self._served_addresses.get(zone, {}).get(name, ())
+        pending_addrs = self._unconfirmed_addresses.get(zone, {}).get(name, ())
         old_failures = self._failed_addresses.pop(name, {})
         new_failures: dict[str, _FailedAddress] = {}
-        losses: dict[Outage, list[AddressStatus]] = {}
+        groups: dict[Outage, list[AddressStatus]] = {}
         for failure in down_addresses:
             old_failure = old_failures.get(failure.address)
-            if old_failure is not None and old_failure.outage.covers_time(failure.at_mono):
+            if old_failure is not None and old_failure.outage.covers_time(failure.last_up_mono):
                 outage, was_published = old_failure.outage, old_failure.was_published
             else:
                 outage = self._find_or_create_outage(name, failure)
                 was_published = failure.published
             new_failures[failure.address] = _FailedAddress(outage, was_published, failure.endpoints)
-            status = _dns_status(failure, view, served, unconfirmed, was_published=was_published)
+            status = _dns_status(failure, view, dns_ips, pending_addrs, was_published=was_published)
             address_status = AddressStatus(status, failure.site, failure.address, failure.endpoints)
-            losses.setdefault(outage, []).append(address_status)
+            groups.setdefault(outage, []).append(address_status)
         if new_failures:
             self._failed_addresses[name] = new_failures
         is_down = view is not None and view.state == "down"
-        for outage in dict.fromkeys([*(entry.outage for entry in old_failures.values()), *losses]):
-            outage.put(name, losses.get(outage, []), down=is_down)
-            if not outage.names:
+        for outage in dict.fromkeys([*(entry.outage for entry in old_failures.values()), *groups]):
+            outage.update_lb(name, groups.get(outage, []), is_down=is_down)
+            if not outage.by_lb:
                 self._outages.remove(outage)
                 self._subjects.remove(outage.subject)
 
     def _find_or_create_outage(self, name: str, failure: DownAddress) -> Outage:
         """Return the outage that a failed address belongs to, creating one if necessary."""
-        mono = failure.at_mono
-        if index := bisect(self._outages, mono + OUTAGE_GAP_S, key=_by_first_failure):
+        failure_mono = failure.last_up_mono
+        if index := bisect(self._outages, failure_mono + OUTAGE_GAP_S, key=_by_first_failure):
             outage = self._outages[index - 1]
-            if outage.covers_time(mono):
-                outage.newest_mono = max(outage.newest_mono, mono)
+            if outage.covers_time(failure_mono):
+                outage.newest_mono = max(outage.newest_mono, failure_mono)
                 return outage
         subject = next(
             s for s in _subject_candidates(name, failure.address) if s not in self._subjects
         )
-        outage = Outage(subject, mono, mono)
+        outage = Outage(subject, failure_mono, failure_mono)
         self._subjects.add(subject)
         insort(self._outages, outage, key=_by_first_failure)
         return outage
@@ -164,7 +164,7 @@ class OutageGrouper:
         alerts: Iterable[StatusAlert],
         held_changes: Mapping[str, HeldChange],
         settings: Settings,
-        blocker: Blocker,
+        get_blocker: GetBlocker,
     ) -> list[StatusAlert]:
         """Return the alerts in ``alerts``, preceded by one alert for each of the newest outages.
 
@@ -173,7 +173,7 @@ class OutageGrouper:
         ``held_changes`` has the held changes by id.
         """
         withdrawals = self._held_by_outage(held_changes.values())
-        newest = [*islice(reversed(self._outages), _OUTAGE_ALERTS_MAX)]
+        outages = [*islice(reversed(self._outages), _OUTAGE_ALERTS_MAX)]
         outage_alerts = [
             build_outage_alert(
                 self._reported_outage(outage),
@@ -181,42 +181,44 @@ class OutageGrouper:
                 self._views,
                 self._endpoint_count,
                 settings=settings,
-                blocker=blocker,
+                get_blocker=get_blocker,
             )
-            for outage in newest
+            for outage in outages
         ]
         # An outage with held withdrawals stays apart, because its alert has the approve command.
-        covered_by = {o.subject: self._covering_outage(o) for o in newest if o not in withdrawals}
+        parents = {o.subject: self._covering_outage(o) for o in outages if o not in withdrawals}
         severities: dict[str, Severity] = {alert.subject: "info" for alert in outage_alerts}
-        parts: dict[str, set[str | None]] = {}
+        outages_by_kind: dict[str, set[str | None]] = {}
         listed_alerts = []
         for alert in alerts:
             subject = self._causing_outage(alert, held_changes)
-            of_kind = parts.setdefault(alert.kind, set())
-            if alert.subject == MORE and len(of_kind) == 1:
-                (subject,) = of_kind
+            outage_subjects = outages_by_kind.setdefault(alert.kind, set())
+            if alert.subject == MORE and len(outage_subjects) == 1:
+                (subject,) = outage_subjects
             subject = subject if subject in severities else None
-            of_kind.add(subject)
+            outage_subjects.add(subject)
             if subject is not None:
-                alert = alert._replace(part_of=covered_by.get(subject) or subject)  # noqa: PLW2901
+                alert = alert._replace(part_of=parents.get(subject) or subject)  # noqa: PLW2901
                 severities[subject] = worst_severity((severities[subject], alert.severity))
             listed_alerts.append(alert)
         outage_alerts = [
-            one._replace(severity=severities[one.subject], part_of=covered_by.get(one.subject))
-            for one in outage_alerts
+            a._replace(severity=severities[a.subject], part_of=parents.get(a.subject))
+            for a in outage_alerts
         ]
         return [*outage_alerts, *listed_alerts]
 
     def _covering_outage(self, outage: Outage) -> str | None:
         """Return the subject of the later outage that took down all names of this one, or None."""
-        if len(outage.down) < len(outage.names) or self._shared_names(outage) != [*outage.down]:
+        if len(outage.down_lbs) < len(outage.by_lb) or self._shared_names(outage) != [
+            *outage.down_lbs
+        ]:
             return None
-        subjects = {self._newest_outage(name) for name in outage.down}
+        subjects = {self._newest_outage_subject(name) for name in outage.down_lbs}
         return subjects.pop() if len(subjects) == 1 and outage.subject not in subjects else None
 
     def _shared_names(self, outage: Outage) -> list[str]:
         """Return the outage's names that are down and also have failures in other outages."""
-        return [n for n in outage.down if len(outage.names[n]) < len(self._failed_addresses[n])]
+        return [n for n in outage.down_lbs if len(outage.by_lb[n]) < len(self._failed_addresses[n])]
 
     def _reported_outage(self, outage: Outage) -> Outage:
         """Return the failures that an outage's alert describes.
@@ -226,41 +228,41 @@ class OutageGrouper:
         """
         if not (shared_names := self._shared_names(outage)):
             return outage
-        reported = outage.restricted_to(outage.names)
+        summary = outage.restricted_to(outage.by_lb)
         for name in shared_names:
-            if self._newest_outage(name) != outage.subject:
-                del reported.down[name]
+            if self._newest_outage_subject(name) != outage.subject:
+                del summary.down_lbs[name]
                 continue
             outages = dict.fromkeys(entry.outage for entry in self._failed_addresses[name].values())
-            reported.put(name, [loss for part in outages for loss in part.names[name]], down=True)
-            reported.newest_mono = reported.first_mono  # Its duration omits the earlier failures.
-        return reported
+            summary.update_lb(name, [addr for o in outages for addr in o.by_lb[name]], is_down=True)
+            summary.newest_mono = summary.first_mono  # Its duration omits the earlier failures.
+        return summary
 
-    def _causing_outage(self, alert: StatusAlert, held: Mapping[str, HeldChange]) -> str | None:
+    def _causing_outage(self, alert: StatusAlert, holds: Mapping[str, HeldChange]) -> str | None:
         """Return the subject of the outage that caused this alert, or None."""
         match alert.kind:
             case Kind.ALL_DOWN | Kind.DEGRADED | Kind.FAMILY_DOWN:
-                return self._newest_outage(alert.subject)
+                return self._newest_outage_subject(alert.subject)
             case Kind.SITE_DOWN | Kind.SITE_DEGRADED:
                 return next(
-                    (o.subject for o in reversed(self._outages) if alert.subject in o.sites), None
+                    (o.subject for o in reversed(self._outages) if alert.subject in o.by_site), None
                 )
             case Kind.HELD_WITHDRAWAL:
-                change = held.get(alert.subject)
-                return change and self._newest_outage(change.lb, change.addresses)
+                change = holds.get(alert.subject)
+                return change and self._newest_outage_subject(change.lb, change.addresses)
             case Kind.FAILOVER_BLOCKED if alert.facts and alert.facts.held_ids:
-                change = held.get(alert.facts.held_ids[0])
+                change = holds.get(alert.facts.held_ids[0])
                 if change is not None and change.kind == "withdrawal":
-                    return self._newest_outage(change.lb, change.addresses)
+                    return self._newest_outage_subject(change.lb, change.addresses)
         return None
 
-    def _newest_outage(self, name: str, addresses: Collection[str] = ()) -> str | None:
+    def _newest_outage_subject(self, name: str, addresses: Collection[str] = ()) -> str | None:
         """Return the subject of the newest outage that affects the load balancer ``name``.
 
         If ``addresses`` is not empty, only outages of those addresses count.
         """
         failures = self._failed_addresses.get(name, {})
-        outages = [one.outage for a, one in failures.items() if not addresses or a in addresses]
+        outages = [entry.outage for a, entry in failures.items() if not addresses or a in addresses]
         return max(outages, key=_by_first_failure).subject if outages else None
 
     def _held_by_outage(self, held_changes: Iterable[HeldChange]) -> dict[Outage, HeldWithdrawals]:
@@ -273,12 +275,12 @@ class OutageGrouper:
             for failure in [failures[a] for a in change.addresses if a in failures]:
                 withdrawals = by_outage.setdefault(failure.outage, HeldWithdrawals())
                 if change.dropped_by is not None:
-                    withdrawals.rejected[change.lb] += failure.endpoints
+                    withdrawals.rejected[change.lb] += failure.endpoint_count
                     continue
                 if not withdrawals.ids or withdrawals.ids[-1] != change.id:
                     withdrawals.ids.append(change.id)
-                    withdrawals.changes[change.lb] += 1
-                withdrawals.held[change.lb] += failure.endpoints
+                    withdrawals.n_changes[change.lb] += 1
+                withdrawals.held_by_lb[change.lb] += failure.endpoint_count
         return by_outage
 
 
@@ -287,8 +289,8 @@ def _subject_candidates(name: str, address: str) -> Iterator[str]:
 
     They name the first failed address, so the subject stays the same when the outage grows.
     """
-    of = f"{address} of {name}"
-    return chain((address, of), (f"{of} ({suffix})" for suffix in count(2)))
+    long_subject = f"{address} of {name}"
+    return chain((address, long_subject), (f"{long_subject} ({suffix})" for suffix in count(2)))
 
 
 def _change_key(view: LoadBalancerView | None) -> tuple[object, ...]:
@@ -299,7 +301,7 @@ def _change_key(view: LoadBalancerView | None) -> tuple[object, ...]:
     if view is None:
         return ()
     counts = (view.living, view.total, view.state)
-    dns_state = (view.published, view.desired, view.rule, view.unserved, view.families_lost)
+    dns_state = (view.published, view.desired, view.rule, view.is_unserved, view.families_lost)
     return (
         view.down_addresses,
         *counts,

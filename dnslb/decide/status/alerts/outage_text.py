@@ -43,7 +43,7 @@ _STATUS_ORDER = (
 )
 """The order in which an outage alert reports the DNS statuses."""
 
-Blocker = Callable[[LoadBalancerView], str]
+GetBlocker = Callable[[LoadBalancerView], str]
 """Returns why a load balancer's records cannot be updated now, as a clause; "" if they can."""
 
 
@@ -54,39 +54,39 @@ def build_outage_alert(
     endpoint_count: int,
     *,
     settings: Settings,
-    blocker: Blocker,
+    get_blocker: GetBlocker,
 ) -> StatusAlert:
     """Build an outage's alert, key facts first because narrow terminals truncate it.
 
     ``views`` and ``endpoint_count`` cover all load balancers.
     """
-    text = _OutageText(outage, views, withdrawals, blocker)
-    worst_names = outage.down or withdrawals.held
-    mentioned = _shown_names(worst_names or outage.names)
+    text = _OutageText(outage, views, withdrawals, get_blocker)
+    worst_names = outage.down_lbs or withdrawals.held_by_lb
+    lb_names = _shown_names(worst_names or outage.by_lb)
     joiner = ". There is"
-    if len(outage.names) == 1:
-        sentence, joiner = text.describe_one_name(_describe_limit(withdrawals, settings)), ";"
-    elif len(outage.names) <= _NAMES_SHOWN_MAX:
-        sentence = text.describe_few_names()
-        mentioned += sorted(outage.names)
+    if len(outage.by_lb) == 1:
+        message, joiner = text.describe_one_name(_describe_limit(withdrawals, settings)), ";"
+    elif len(outage.by_lb) <= _NAMES_SHOWN_MAX:
+        message = text.describe_few_names()
+        lb_names += sorted(outage.by_lb)
     else:
-        sentence = text.describe_many_names(endpoint_count)
-    if without_family := [name for name in outage.names if views[name].families_lost]:
-        families = views[without_family[0]].families_lost
-        without_family = [name for name in without_family if views[name].families_lost == families]
-        sentence += f"{joiner} no healthy {families[0]} address for {_list_names(without_family)}"
+        message = text.describe_many_names(endpoint_count)
+    if affected_lbs := [name for name in outage.by_lb if views[name].families_lost]:
+        families = views[affected_lbs[0]].families_lost
+        affected_lbs = [name for name in affected_lbs if views[name].families_lost == families]
+        message += f"{joiner} no healthy {families[0]} address for {_list_names(affected_lbs)}"
     next_step, facts = _next_step(outage, withdrawals)
     # These outages are notified, so their text must be enough to act on.
-    site_names = outage.names if len(outage.sites) == 1 and any(outage.sites) else ()
+    site_names = outage.by_lb if len(outage.by_site) == 1 and any(outage.by_site) else ()
     urgent_views = [views[name] for name in _shown_names(worst_names or site_names)]
     if urgent_views and urgent_views[0].failure:
-        sentence += f". Last check of {urgent_views[0].failure}"
+        message += f". Last check of {urgent_views[0].failure}"
     if overridden_view := next((view for view in urgent_views if view.overridden_up), None):
         note, step = _describe_overridden(overridden_view, settings)
-        sentence += f". {note}"
+        message += f". {note}"
         next_step = f"{next_step}; {step}" if withdrawals.ids else f"{step}; otherwise {next_step}"
-    facts = facts._replace(names=tuple(dict.fromkeys([*mentioned, *_shown_names(without_family)])))
-    return StatusAlert.new("info", OUTAGE, outage.subject, sentence, next_step, facts)
+    facts = facts._replace(names=tuple(dict.fromkeys([*lb_names, *_shown_names(affected_lbs)])))
+    return StatusAlert.new("info", OUTAGE, outage.subject, message, next_step, facts)
 
 
 def _describe_overridden(view: LoadBalancerView, settings: Settings) -> tuple[str, str]:
@@ -108,15 +108,15 @@ class _OutageText:
 
     outage: Outage
     views: Mapping[str, LoadBalancerView]
-    waiting: HeldWithdrawals
-    blocker: Blocker
+    holds: HeldWithdrawals
+    get_blocker: GetBlocker
 
     def describe_one_name(self, limit_text: str) -> str:
         """Describe the outage of a single load balancer, with the DNS status of every endpoint."""
         outage = self.outage
-        (name,) = outage.names
+        (name,) = outage.by_lb
         view = self.views[name]
-        failure_text = self._failures(outage, location="" if outage.down else f" in {name}")
+        failure_text = self._failures(outage, location="" if outage.down_lbs else f" in {name}")
         span_s = outage.newest_mono - outage.first_mono
         if len(outage.addresses) > 1 and span_s > OUTAGE_GAP_S:
             failure_text += f" within {math.ceil(span_s)} s"
@@ -128,8 +128,8 @@ class _OutageText:
             text = f"{failure_text}; " + join_words(
                 [_describe_status_count(*item, held_text, cause) for item in counts.items()]
             )
-        if outage.down:
-            is_in_dns = not outage.statuses.keys().isdisjoint(_PUBLISHED_REASONS)
+        if outage.down_lbs:
+            is_in_dns = not outage.status_counts.keys().isdisjoint(_PUBLISHED_REASONS)
             return f"{name} is down: {text}{'' if is_in_dns else published_suffix(view)}"
         if view.living:
             return f"{text}; {view.living} of {view.total} endpoints healthy"
@@ -140,21 +140,23 @@ class _OutageText:
 
         Names that are down come first, and then those with a held withdrawal.
         """
-        outage, held = self.outage, self.waiting.held
+        outage, holds = self.outage, self.holds.held_by_lb
         groups: dict[object, list[str]] = {}
-        for name in sorted(outage.names, key=lambda n: (n not in outage.down, n not in held, n)):
+        for name in sorted(
+            outage.by_lb, key=lambda n: (n not in outage.down_lbs, n not in holds, n)
+        ):
             name_outage = outage.restricted_to([name])
             statuses = (*self._count_by_status(name_outage), self._cause(name_outage))
-            addresses = None if name_outage.down else frozenset(name_outage.addresses)
+            addresses = None if name_outage.down_lbs else frozenset(name_outage.addresses)
             groups.setdefault((statuses, addresses), []).append(name)
         sentences: list[str] = []
         for names in groups.values():
             part, name_list = outage.restricted_to(names), _list_names(names)
             prefix = location = ""
-            if part.down:
+            if part.down_lbs:
                 prefix = f"{name_list} {is_or_are(names)} down: "
-            elif outage.down and self._is_degraded_by_withdrawal(part):
-                subject_text = f"{part.endpoints} endpoints were"
+            elif outage.down_lbs and self._is_degraded_by_withdrawal(part):
+                subject_text = f"{part.endpoint_count} endpoints were"
                 if _has_single_address(part):
                     subject_text = f"{next(iter(part.addresses)).removesuffix('.')} was"
                 verb = is_or_are(names)
@@ -169,47 +171,47 @@ class _OutageText:
 
     def describe_many_names(self, endpoint_count: int) -> str:
         """Summarize the outage with totals; ``endpoint_count`` covers all load balancers."""
-        outage, down = self.outage, self.outage.down
-        if len(down) == len(outage.names):
-            return f"{_list_names(down)} are down: {self._failures(outage)}{self._status(outage)}"
+        outage, lbs = self.outage, self.outage.down_lbs
+        if len(lbs) == len(outage.by_lb):
+            return f"{_list_names(lbs)} are down: {self._failures(outage)}{self._status(outage)}"
         text = self._failures(outage, total=endpoint_count) + self._status(outage)
-        if not down and 0 < len(held_counts := self.waiting.held) < len(outage.names):
-            impact_text = f"This affects {len(outage.names)} names"
+        if not lbs and 0 < len(held_counts := self.holds.held_by_lb) < len(outage.by_lb):
+            impact_text = f"This affects {len(outage.by_lb)} names"
             return f"{text}. {impact_text}, with withdrawals held in {_list_names(held_counts)}"
-        if not down:
-            return f"{text}. This affects {_list_names(outage.names)}"
-        verb = is_or_are(down)
-        return f"{_list_names(down)} {verb} down, and more names are affected. In total, {text}"
+        if not lbs:
+            return f"{text}. This affects {_list_names(outage.by_lb)}"
+        verb = is_or_are(lbs)
+        return f"{_list_names(lbs)} {verb} down, and more names are affected. In total, {text}"
 
     def _is_degraded_by_withdrawal(self, outage: Outage) -> bool:
         """Return whether all failed addresses were withdrawn, and all names are only degraded."""
-        states = {self.views[name].state for name in outage.names}
-        return states == {"degraded"} and outage.statuses.keys() == {"withdrawn"}
+        states = {self.views[name].state for name in outage.by_lb}
+        return states == {"degraded"} and outage.status_counts.keys() == {"withdrawn"}
 
     def _describe_held_changes(self, outage: Outage) -> str:
         """Return `` in N changes`` if the held withdrawals do not have one change each."""
-        held_counts = self.waiting.held
-        changes = sum(self.waiting.changes[name] for name in held_counts if name in outage.names)
-        if changes == sum(count for name, count in held_counts.items() if name in outage.names):
+        held_counts = self.holds.held_by_lb
+        n_changes = sum(self.holds.n_changes[name] for name in held_counts if name in outage.by_lb)
+        if n_changes == sum(count for name, count in held_counts.items() if name in outage.by_lb):
             return ""
-        return f" in {plural(changes, 'change')}"
+        return f" in {plural(n_changes, 'change')}"
 
     def _failures(self, outage: Outage, *, location: str = "", total: int = 0) -> str:
         """Say which endpoints failed, of ``total`` or else of those of the affected names."""
         has_failure_time = outage.first_mono > -math.inf
-        address, name = next(iter(outage.addresses)), next(iter(outage.names))
+        address, name = next(iter(outage.addresses)), next(iter(outage.by_lb))
         if _has_single_address(outage):
             verb = "failed" if has_failure_time else "has been down since checks began"
-            if len(outage.names) == 1 and _is_flapping(address, self.views[name]):
+            if len(outage.by_lb) == 1 and _is_flapping(address, self.views[name]):
                 verb = "failed again"
             return f"{address.removesuffix('.')}{location} {verb}"
-        total = total or sum(self.views[name].total for name in outage.names)
-        quantity = f"{outage.endpoints} of {total}"
-        if outage.endpoints == total:
+        total = total or sum(self.views[name].total for name in outage.by_lb)
+        quantity = f"{outage.endpoint_count} of {total}"
+        if outage.endpoint_count == total:
             quantity = "both" if total == 2 else f"all {total}"
         if len(outage.addresses) == 1:
             location += f" (all at {address.removesuffix('.')})"
-        elif len(outage.sites) == 1 and (site := next(iter(outage.sites))):
+        elif len(outage.by_site) == 1 and (site := next(iter(outage.by_site))):
             location += f" (all at site {site})"
         verb = "failed" if has_failure_time else "have been down since checks began"
         return f"{quantity} endpoints{location} {verb}"
@@ -228,32 +230,32 @@ class _OutageText:
             if status in counts:
                 return f"; {_describe_status_count(status, counts[status], limit, cause)}"
         is_uncertain = "unknown" in counts or "unconfirmed" in counts
-        if not (in_dns := [status for status in counts if status in _PUBLISHED_REASONS]):
+        if not (dns_statuses := [status for status in counts if status in _PUBLISHED_REASONS]):
             return "; some may still be in DNS" if is_uncertain else " and are not in DNS"
-        published_count = sum(counts[status] for status in in_dns)
-        reason = (_PUBLISHED_REASONS[in_dns[0]] or cause) if len(in_dns) == 1 else ""
+        published_count = sum(counts[status] for status in dns_statuses)
+        reason = (_PUBLISHED_REASONS[dns_statuses[0]] or cause) if len(dns_statuses) == 1 else ""
         quantity = f"{'at least ' if is_uncertain else ''}{published_count} of them"
         return f"; {quantity} {'is' if published_count == 1 else 'are'} still in DNS{reason}"
 
     def _count_by_status(self, outage: Outage) -> dict[str, int]:
         """Return the number of failed endpoints with each DNS status, in `_STATUS_ORDER`."""
-        counts = Counter(outage.statuses)
-        for status, by_name in (("held", self.waiting.held), ("rejected", self.waiting.rejected)):
-            counts[status] = sum(count for name, count in by_name.items() if name in outage.names)
+        counts = Counter(outage.status_counts)
+        for status, by_name in (("held", self.holds.held_by_lb), ("rejected", self.holds.rejected)):
+            counts[status] = sum(count for name, count in by_name.items() if name in outage.by_lb)
             counts["published"] -= counts[status]
         status_counts = [(status, counts[status]) for status in _STATUS_ORDER if counts[status] > 0]
         return dict(status_counts[:1] if _has_single_address(outage) else status_counts)
 
     def _cause(self, outage: Outage) -> str:
         """Return why the pending withdrawals wait, if all of them wait for the same reason."""
-        if "published" not in outage.statuses:
+        if "published" not in outage.status_counts:
             return ""
         shared_cause = ""
-        for name, failures in outage.names.items():
-            if pending := {one.address for one in failures if one.status == "published"}:
+        for name, failures in outage.by_lb.items():
+            if pending_ips := {entry.address for entry in failures if entry.status == "published"}:
                 view = self.views[name]
                 # An address that is still desired would stay in DNS regardless.
-                cause = self.blocker(view) if pending.isdisjoint(view.desired) else ""
+                cause = self.get_blocker(view) if pending_ips.isdisjoint(view.desired) else ""
                 if not cause or shared_cause not in ("", cause):
                     return ""
                 shared_cause = cause
@@ -262,7 +264,7 @@ class _OutageText:
 
 def _has_single_address(outage: Outage) -> bool:
     """Return whether a sentence is about a single address, rather than a number of endpoints."""
-    return len(outage.addresses) == 1 and len(outage.names) <= _NAMES_SHOWN_MAX
+    return len(outage.addresses) == 1 and len(outage.by_lb) <= _NAMES_SHOWN_MAX
 
 
 def _is_flapping(address: str, view: LoadBalancerView) -> bool:
@@ -301,19 +303,19 @@ def _describe_common_status(status: str, limit_text: str, cause: str, *, is_one:
     }.get(status) or f" but {is_} still in DNS{_PUBLISHED_REASONS[status] or cause}"
 
 
-def _describe_status_count(status: str, endpoints: int, limit_text: str, cause: str) -> str:
+def _describe_status_count(status: str, endpoint_count: int, limit_text: str, cause: str) -> str:
     """Describe the DNS status of some of the failed endpoints."""
-    was_were, is_are = ("was", "is") if endpoints == 1 else ("were", "are")
+    was_were, is_are = ("was", "is") if endpoint_count == 1 else ("were", "are")
     return {
-        "withdrawn": f"{endpoints} {was_were} withdrawn from DNS",
-        "held": f"{plural(endpoints, 'withdrawal')} {is_are} held for approval{limit_text}",
-        "rejected": f"{plural(endpoints, 'withdrawal')} {was_were} rejected by an operator",
-        "published": f"{endpoints} {is_are} still in DNS{cause}",
-        "served": f"{endpoints} {is_are} still returned by a name server",
-        "absent": f"{plural(endpoints, 'endpoint')} {is_are} not in DNS",
-        "unconfirmed": f"{endpoints} may be in DNS (a write is not confirmed)",
-        "unknown": f"{endpoints} may be in DNS (records not read yet)",
-    }.get(status) or f"{endpoints} {is_are} kept in DNS{_PUBLISHED_REASONS[status]}"
+        "withdrawn": f"{endpoint_count} {was_were} withdrawn from DNS",
+        "held": f"{plural(endpoint_count, 'withdrawal')} {is_are} held for approval{limit_text}",
+        "rejected": f"{plural(endpoint_count, 'withdrawal')} {was_were} rejected by an operator",
+        "published": f"{endpoint_count} {is_are} still in DNS{cause}",
+        "served": f"{endpoint_count} {is_are} still returned by a name server",
+        "absent": f"{plural(endpoint_count, 'endpoint')} {is_are} not in DNS",
+        "unconfirmed": f"{endpoint_count} may be in DNS (a write is not confirmed)",
+        "unknown": f"{endpoint_count} may be in DNS (records not read yet)",
+    }.get(status) or f"{endpoint_count} {is_are} kept in DNS{_PUBLISHED_REASONS[status]}"
 
 
 def _describe_limit(withdrawals: HeldWithdrawals, settings: Settings) -> str:
@@ -323,11 +325,11 @@ def _describe_limit(withdrawals: HeldWithdrawals, settings: Settings) -> str:
     Returns "" if any load balancer with a held withdrawal has a limit of its own.
     """
     guard = settings.guard
-    shares = {settings.by_name[n].policy.max_withdraw for n in withdrawals.held}
-    if shares != {1.0}:
+    withdraw_limits = {settings.by_name[n].policy.max_withdraw for n in withdrawals.held_by_lb}
+    if withdraw_limits != {1.0}:
         return ""
-    window = "per minute" if guard.window_s == 60 else f"per {guard.window_s:g} s"
-    return f" (limit {guard.max_withdraw_total * 100:g}% {window})"
+    window_text = "per minute" if guard.window_s == 60 else f"per {guard.window_s:g} s"
+    return f" (limit {guard.max_withdraw_total * 100:g}% {window_text})"
 
 
 def _next_step(outage: Outage, withdrawals: HeldWithdrawals) -> tuple[str, AlertFacts]:
@@ -336,15 +338,15 @@ def _next_step(outage: Outage, withdrawals: HeldWithdrawals) -> tuple[str, Alert
     The advice is to approve the outage's held changes if it has any, and otherwise to investigate.
     """
     if withdrawals.ids:
-        ids, more = withdrawals.ids[:_APPROVE_IDS_MAX], len(withdrawals.ids) - _APPROVE_IDS_MAX
+        ids, rest = withdrawals.ids[:_APPROVE_IDS_MAX], len(withdrawals.ids) - _APPROVE_IDS_MAX
         drop_arguments = ids[0] if len(ids) == 1 else "with the same ids"
         approve_step = legacy_text.approve_step(ids, f"otherwise dnslbctl drop {drop_arguments}")
         step = f"if the failures are real, run {approve_step}"
         return (
-            f"{step}; {more} more held {'change also needs' if more == 1 else 'changes also need'} "
+            f"{step}; {rest} more held {'change also needs' if rest == 1 else 'changes also need'} "
             "a decision"
-        ) if more > 0 else step, AlertFacts(held_ids=tuple(ids), is_only_held=not outage.down)
-    names = [*(outage.down or outage.names)]
+        ) if rest > 0 else step, AlertFacts(held_ids=tuple(ids), is_only_held=not outage.down_lbs)
+    names = [*(outage.down_lbs or outage.by_lb)]
     if len(names) == 1:
         return f"dnslbctl why {names[0]}", AlertFacts(name=names[0])
     return "dnslbctl endpoints --state down", NO_FACTS

@@ -26,19 +26,19 @@ set so short an override still remembers it.
 
 
 def override_and_pause_alerts(
-    operator: OperatorState, settings: Settings, now: Now
+    operator_state: OperatorState, settings: Settings, now: Now
 ) -> list[StatusAlert]:
     """Return alerts for all pauses, and for overrides that expire soon or may be forgotten."""
     alerts = []
-    for pause in operator.pauses.values():
+    for pause in operator_state.pauses.values():
         scope_label = pause.scope or "everything"
-        scope = f" for {pause.scope}" if pause.scope else ""
-        text = f"DNS updates{scope} are {explanations.describe_pause(pause)}"
+        scope_suffix = f" for {pause.scope}" if pause.scope else ""
+        text = f"DNS updates{scope_suffix} are {explanations.describe_pause(pause)}"
         is_forgotten = pause.expires_wall is None and now.wall >= _warning_time_wall(pause)
         severity: Severity = "warning" if is_forgotten else "info"
-        step = f"dnslbctl resume{' ' + pause.scope if pause.scope else ''}"
-        alerts.append(StatusAlert.new(severity, Kind.PAUSED, scope_label, text, step))
-    for override in operator.overrides.values():
+        next_step = f"dnslbctl resume{' ' + pause.scope if pause.scope else ''}"
+        alerts.append(StatusAlert.new(severity, Kind.PAUSED, scope_label, text, next_step))
+    for override in operator_state.overrides.values():
         warning_wall = _warning_time_wall(override)
         # A short override gets no warning, not even between its expiry and its removal.
         if now.wall < warning_wall or warning_wall == override.expires_wall:
@@ -48,17 +48,17 @@ def override_and_pause_alerts(
         text = f"{display_name}{scope_label} is {explanations.describe_override(override)}"
         facts = AlertFacts(name=settings.unambiguous_name(override.lb) if override.lb else "")
         lb_option = f" --lb {facts.name}" if facts.name else ""
-        subject = shlex.quote(override.endpoint)
+        endpoint_arg = shlex.quote(override.endpoint)
         if override.expires_wall is None:
             kind, text = Kind(f"endless-{override.kind}"), f"{text}; this override has no expiry"
-            step = explanations.clear_command(override, settings)
+            next_step = explanations.clear_command(override, settings)
         else:
             kind, text = Kind(f"ending-{override.kind}"), f"{text}; this override expires soon"
-            step = (
-                f"to extend the override, run dnslbctl{lb_option} {override.kind} {subject} "
+            next_step = (
+                f"to extend the override, run dnslbctl{lb_option} {override.kind} {endpoint_arg} "
                 "--reason TEXT --for 1h"
             )
-        alerts.append(StatusAlert.new("warning", kind, override.endpoint, text, step, facts))
+        alerts.append(StatusAlert.new("warning", kind, override.endpoint, text, next_step, facts))
     return alerts
 
 
@@ -69,8 +69,8 @@ def _warning_time_wall(override: Override | Pause) -> float:
     that it may have been forgotten.
     """
     if override.expires_wall is not None:
-        length_s = override.expires_wall - override.created_wall
-        notice_s = min(_EXPIRY_WARNING_S_MAX, _EXPIRY_WARNING_SHARE * length_s)
+        duration_s = override.expires_wall - override.created_wall
+        notice_s = min(_EXPIRY_WARNING_S_MAX, _EXPIRY_WARNING_SHARE * duration_s)
         return override.expires_wall - (notice_s if notice_s >= _EXPIRY_WARNING_S_MIN else 0.0)
     is_drain = isinstance(override, Override) and override.kind == "drain"
     delay_s = _NO_EXPIRY_DRAIN_WARNING_S if is_drain else _NO_EXPIRY_WARNING_S

@@ -37,7 +37,7 @@ class ReadinessAlerts:
             or cache_entry[1] is not settings
             or cache_entry[3] is not zone.proxied
         ):
-            alerts = _alerts(name, zone.all_blockers(settings), settings.by_name)
+            alerts = _build_readiness_alerts(name, zone.all_blockers(settings), settings.by_name)
             cache_entry = self._cache[name] = zone.blockers, settings, alerts, zone.proxied
         return cache_entry[2]
 
@@ -53,7 +53,7 @@ def names_by_blocker(
     return {blocker: list(blocked_names) for blocker, blocked_names in groups.items()}
 
 
-def _alerts(
+def _build_readiness_alerts(
     zone: str, blockers: Mapping[RRsetKey, Blocker], configured_names: Container[str]
 ) -> list[StatusAlert]:
     """Return one critical alert for each cause. Its subject is the first name with that cause."""
@@ -64,13 +64,13 @@ def _alerts(
         # Each alert needs a unique subject. A name appears twice if its A and AAAA records are
         # blocked for different reasons, so the second alert gets a suffix.
         subject = f"{names[0]} AAAA" if names[0] in alerts else names[0]
-        step, facts = blocker.fix or _RECHECK_ADVICE, AlertFacts(provider_error=blocker.cause)
+        next_step, facts = blocker.fix or _RECHECK_ADVICE, AlertFacts(provider_error=blocker.cause)
         if len(names) > 1:
             facts = facts._replace(shown_subject=join_limited(names, 2))
-        alerts[subject] = StatusAlert.new("critical", NOT_READY, subject, text, step, facts)
+        alerts[subject] = StatusAlert.new("critical", NOT_READY, subject, text, next_step, facts)
     if omitted_names := sorted({name for _, names in groups[CAUSES_MAX:] for name in names}):
         text = f"more names in zone {zone} cannot fail over: {join_limited(omitted_names, 3)}"
-        step = "run 'dnslb check provider --config FILE' to list every cause"
+        next_step = "run 'dnslb check provider --config FILE' to list every cause"
         subject = f"{zone} (more)"
-        alerts[subject] = StatusAlert.new("critical", NOT_READY, subject, text, step)
+        alerts[subject] = StatusAlert.new("critical", NOT_READY, subject, text, next_step)
     return list(alerts.values())

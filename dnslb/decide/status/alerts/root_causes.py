@@ -53,8 +53,8 @@ def _link_named_causes(alerts: list[StatusAlert]) -> list[StatusAlert]:
     return alerts
 
 
-def _is_critical_obstacle(one: StatusAlert) -> bool:
-    return one.severity == "critical" and one.kind != Kind.FAILOVER_BLOCKED and not one.part_of
+def _is_critical_obstacle(a: StatusAlert) -> bool:
+    return a.severity == "critical" and a.kind != Kind.FAILOVER_BLOCKED and not a.part_of
 
 
 def _positions(alerts: Iterable[StatusAlert]) -> dict[tuple[str, str], int]:
@@ -74,9 +74,9 @@ def _link_symptoms(alerts: list[StatusAlert], zones: Mapping[str, ZoneView]) -> 
     for alert in alerts:
         if alert.kind in _CAUSES:
             alerts_by_kind.setdefault(alert.kind, []).append(alert)
-    disputed = {one.subject for one in alerts if one.kind in (Kind.UNKNOWN, Kind.DISAGREEMENT)}
+    disputed_lbs = {a.subject for a in alerts if a.kind in (Kind.UNKNOWN, Kind.DISAGREEMENT)}
     for i, alert in enumerate(alerts if alerts_by_kind else ()):
-        if alert.part_of is not None or not _may_be_symptom(alert, disputed):
+        if alert.part_of is not None or not _may_be_symptom(alert, disputed_lbs):
             continue
         groups = (alerts_by_kind.get(cause.id, ()) for cause in entry_of(alert.kind).causes)
         causes = (c for group in groups for c in group if _is_cause_of(c, len(group), alert, zones))
@@ -99,15 +99,15 @@ def _is_cause_of(
     cause: StatusAlert, group_size: int, alert: StatusAlert, zones: Mapping[str, ZoneView]
 ) -> bool:
     """Return whether ``cause``, one of ``group_size`` alerts of its kind, explains ``alert``."""
-    entry, zone = entry_of(cause.kind), alert.subject.partition(" at ")[0].partition(" (")[0]
+    kind_entry, zone = entry_of(cause.kind), alert.subject.partition(" at ")[0].partition(" (")[0]
     provider = zones[zone].provider if zone in zones else ""
     # With several providers, a provider's own alerts end with its name in parentheses.
     subject = cause.subject.removesuffix(f" ({provider})")
-    if entry.by_error:
+    if kind_entry.by_error:
         # The zone's error may wrap the refusal, e.g. after a partial write.
         error = (cause.facts or NO_FACTS).provider_error
         return bool(error) and error in (alert.facts or NO_FACTS).provider_error
-    match entry.scope:
+    match kind_entry.scope:
         case "outage":
             return False  # `OutageGrouper` knows which outage an alert belongs to.
         case "zone":

@@ -7,15 +7,15 @@ from dnslb.decide.state.undeclared_names import DeletionStage, DeletionState
 from dnslb.decide.status.explanations import format_time
 from dnslb.model.views.status import StatusAlert
 
-_STAY = "its records stay in DNS without failover"
-_DELETION_TEXT = f"{_STAY} until dnslb deletes them"
+_IMPACT = "its records stay in DNS without failover"
+_DELETION_TEXT = f"{_IMPACT} until dnslb deletes them"
 _STAGE_TEXTS: dict[DeletionStage, str] = {
-    "inactive": f"{_STAY}, and none are deleted while the configuration of its table is invalid "
+    "inactive": f"{_IMPACT}, and none are deleted while the configuration of its table is invalid "
     "or is not the active one",
-    "kept": f"{_STAY}, because its table does not set delete-after",
-    "adopted": f"{_STAY}, because delete-after applies only to records that dnslb is known to "
+    "kept": f"{_IMPACT}, because its table does not set delete-after",
+    "adopted": f"{_IMPACT}, because delete-after applies only to records that dnslb is known to "
     "have created",
-    "untracked": f"{_STAY}, because delete-after applies only to names that left a source of the "
+    "untracked": f"{_IMPACT}, because delete-after applies only to names that left a source of the "
     "table while it was set",
     "scheduled": f"{_DELETION_TEXT} at {{}} (delete-after)",
     "unread": f"{_DELETION_TEXT}; that has been due since {{}}, and waits until all sources of its "
@@ -23,20 +23,20 @@ _STAGE_TEXTS: dict[DeletionStage, str] = {
     "due": f"{_DELETION_TEXT}; that has been due since {{}} (see dnslbctl changes)",
 }
 _APPROVAL_TEXT = (
-    f"{_STAY}; their deletion, due at {{}}, needs approval because more than half of the table's "
+    f"{_IMPACT}; their deletion, due at {{}}, needs approval because more than half of the table's "
     "names disappeared within delete-after"
 )
 
 
-def undeclared_name_alert(name: str, state: DeletionState) -> StatusAlert:
+def undeclared_name_alert(name: str, deletion: DeletionState) -> StatusAlert:
     """Return the alert for an undeclared name. It is a notice if dnslb will delete the records."""
-    needs_approval = state.tombstone is not None and state.tombstone.needs_approval
-    stage_text = _APPROVAL_TEXT if needs_approval else _STAGE_TEXTS[state.stage]
-    origin_text = "declared" if state.tombstone else "declared or configured"
-    text = f"{name} is no longer {origin_text}; {stage_text.format(format_time(state.due_wall))}"
-    step = (
+    needs_approval = deletion.tombstone is not None and deletion.tombstone.needs_approval
+    stage_text = _APPROVAL_TEXT if needs_approval else _STAGE_TEXTS[deletion.stage]
+    origin_text = "declared" if deletion.tombstone else "declared or configured"
+    text = f"{name} is no longer {origin_text}; {stage_text.format(format_time(deletion.due_wall))}"
+    advice = (
         f"if that is unintended, declare the name again; otherwise run dnslbctl release {name} to "
         "give up ownership and keep the records, or add --delete to remove them now"
     )
-    is_routine = state.tombstone is not None and not needs_approval
-    return StatusAlert.new("info" if is_routine else "warning", Kind.RELEASED, name, text, step)
+    is_routine = deletion.tombstone is not None and not needs_approval
+    return StatusAlert.new("info" if is_routine else "warning", Kind.RELEASED, name, text, advice)

@@ -41,12 +41,12 @@ def zone_failure_alerts(zone: ZoneState, provider: str, now: Now) -> list[Status
             f"{name} has moved from zone {old_zone} to zone {zone.name}, so its old records are "
             f"no longer served, and dnslb cannot update the new zone: {failure.error}"
         )
-    step, facts = _retry_step(failure, shows_count=True), _facts_of(failure)
+    advice, facts = _retry_step(failure, shows_count=True), _failure_facts(failure)
     if zone.refused_names and (blocker := zone.quarantine.explaining_blocker) is not None:
         # The readiness check words the same refusal differently. Its wording links the two alerts.
         facts = facts._replace(provider_error=blocker.cause)
     return [
-        StatusAlert.new(_severity([failure], now), Kind.ZONE_ERROR, zone.name, text, step, facts)
+        StatusAlert.new(_severity([failure], now), Kind.ZONE_ERROR, zone.name, text, advice, facts)
     ]
 
 
@@ -54,23 +54,23 @@ def _retry_step(failure: FailureStreak, *, shows_count: bool = False) -> str:
     """Return the next step for a provider failure, whose own text usually gives the fix."""
     if failure.next_step:
         return failure.next_step
-    count = f" (failed {failure.failures} times)" if shows_count and failure.failures > 1 else ""
+    suffix = f" (failed {failure.failures} times)" if shows_count and failure.failures > 1 else ""
     if failure.is_refusal:
         return (
             "fix the cause, then run dnslbctl sync, or dnslbctl reload if you changed the "
-            f"configuration{count}"
+            f"configuration{suffix}"
         )
     if failure.silent_server:
         return (
             f"restore access to the DNS server at {failure.silent_server}; dnslb keeps "
-            f"retrying{count}, and dnslbctl sync retries at once"
+            f"retrying{suffix}, and dnslbctl sync retries at once"
         )
     return (
-        f"dnslb keeps retrying{count}; once the cause is fixed, run dnslbctl sync to retry at once"
+        f"dnslb keeps retrying{suffix}; once the cause is fixed, run dnslbctl sync to retry at once"
     )
 
 
-def _facts_of(failure: FailureStreak) -> AlertFacts:
+def _failure_facts(failure: FailureStreak) -> AlertFacts:
     return AlertFacts(
         server=failure.silent_server, provider_error=failure.error, is_refusal=failure.is_refusal
     )
@@ -89,13 +89,13 @@ def provider_failure_alerts(
             if any(streak.error != oldest_failure.error for streak in zones.values()):
                 text = f"{len(zones)} zones{at_provider} have errors; the first to fail was {name}"
             text += f": {oldest_failure.error}"
-            severity, facts = _severity([oldest_failure], now), _facts_of(oldest_failure)
-            subject, step = provider_alert_subject(provider), _retry_step(oldest_failure)
-            alerts.append(StatusAlert.new(severity, Kind.ZONE_ERRORS, subject, text, step, facts))
+            severity, facts = _severity([oldest_failure], now), _failure_facts(oldest_failure)
+            subject, advice = provider_alert_subject(provider), _retry_step(oldest_failure)
+            alerts.append(StatusAlert.new(severity, Kind.ZONE_ERRORS, subject, text, advice, facts))
     return alerts
 
 
-def escalates_in_s(zone: ZoneState, now: Now) -> float:
+def seconds_until_critical(zone: ZoneState, now: Now) -> float:
     """Return the seconds until a failing zone's alert becomes critical.
 
     The result is 0 or negative if the alert is already critical, or if the zone is not failing.
@@ -131,11 +131,11 @@ def propagation_alerts(
             f"cannot verify that changes to zone {zone.name} reach the name servers: "
             f"{zone.unverified}"
         )
-        step = (
+        next_step = (
             "list the name servers to query in verify-servers, or set it to off to disable "
             "verification"
         )
-        alerts.append(StatusAlert.new("info", Kind.NOT_VERIFIED, zone.name, text, step))
+        alerts.append(StatusAlert.new("info", Kind.NOT_VERIFIED, zone.name, text, next_step))
     return alerts
 
 
@@ -143,8 +143,8 @@ def missing_zone_alert(name: str, provider: ProviderSettings) -> StatusAlert:
     """Return the alert for a name whose zone does not exist at the provider."""
     provider_label = f"provider {provider.name}" if provider.name else "the provider"
     text = f"{name} is not published: {provider_label} has no zone for it"
-    step = explanations.missing_zone_next_step(name, provider.kind)
-    return StatusAlert.new("critical", Kind.NO_ZONE, name, text, step)
+    next_step = explanations.missing_zone_next_step(name, provider.kind)
+    return StatusAlert.new("critical", Kind.NO_ZONE, name, text, next_step)
 
 
 def zone_lookup_alerts(
@@ -162,14 +162,14 @@ def zone_lookup_alerts(
             f"cannot update {join_limited(names, 3)}, because the zone "
             f"lookup{provider_suffix} failed: {error}"
         )
-        step, facts = _retry_step(failures[names[0]]), _facts_of(failures[names[0]])
-        alerts.append(StatusAlert.new(severity, Kind.ZONE_UNKNOWN, names[0], text, step, facts))
+        advice, facts = _retry_step(failures[names[0]]), _failure_facts(failures[names[0]])
+        alerts.append(StatusAlert.new(severity, Kind.ZONE_UNKNOWN, names[0], text, advice, facts))
     return alerts
 
 
 def _severity(failures: Iterable[FailureStreak], now: Now) -> Severity:
     """Return the severity of provider failures: critical if they persist or one is a refusal."""
     is_critical = any(
-        one.is_refusal or now.wall - one.since_wall >= _ZONE_CRITICAL_AFTER_S for one in failures
+        f.is_refusal or now.wall - f.since_wall >= _ZONE_CRITICAL_AFTER_S for f in failures
     )
     return "critical" if is_critical else "warning"

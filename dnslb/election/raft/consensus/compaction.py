@@ -38,10 +38,10 @@ class LogCompaction:
             self._byte_count += len(log.entries[index - log.first].command)
         self._counted_index = max(self._counted_index, applied_index)
         # A snapshot rewrites the whole state, so let the log grow longer when the state is large.
-        enough = max(settings.compact_bytes, 2 * len(snapshot.state) if snapshot else 0)
-        return applied_index - base_index >= settings.compact_every or self._byte_count >= enough
+        threshold = max(settings.compact_bytes, 2 * len(snapshot.state) if snapshot else 0)
+        return applied_index - base_index >= settings.compact_every or self._byte_count >= threshold
 
-    def draft(self) -> SnapshotDraft:
+    def draft_snapshot(self) -> SnapshotDraft:
         """Capture the current state. Encode it in a thread, then call `RaftMember.compact`."""
         index = self._context.engine.applied
         term = self._log.term_at(index)
@@ -50,7 +50,7 @@ class LogCompaction:
         snapshot = RaftSnapshot(index, term, configuration, configuration_index, b"")
         return SnapshotDraft(snapshot, self._context.state_machine.save())
 
-    def store(self, draft: SnapshotDraft, state: bytes) -> None:
+    def store_snapshot(self, draft: SnapshotDraft, state: bytes) -> None:
         """Compact the log with the encoded ``state``, unless the draft is outdated by now."""
         log = self._log
         if log.snapshot is not None and log.snapshot.index >= draft.snapshot.index:
@@ -64,5 +64,5 @@ class LogCompaction:
         log.compact(snapshot, keep_entries=settings.keep_entries, keep_bytes=settings.keep_bytes)
 
     def compact_now(self) -> None:
-        draft = self.draft()
-        self.store(draft, draft.encode())
+        draft = self.draft_snapshot()
+        self.store_snapshot(draft, draft.encode())

@@ -43,7 +43,7 @@ from dnslb.election.raft.consensus.messages import (
     StaleTermMessage,
     TimeoutNow,
 )
-from dnslb.election.raft.consensus.proposals import ProposalResult, Proposals
+from dnslb.election.raft.consensus.proposals import ProposalResult, ProposalTracker
 from dnslb.election.raft.consensus.pysyncobj_adapter import (
     CANDIDATE,
     LEADER,
@@ -108,7 +108,7 @@ class RaftMember:
         self,
         member_id: str,
         log: RaftLog,
-        machine: StateMachine,
+        state_machine: StateMachine,
         settings: RaftSettings,
         rng: random.Random,
         now: Now,
@@ -118,27 +118,27 @@ class RaftMember:
         self.log = log
         self.settings = settings
         self._fatal_error: BaseException | None = None
-        lease_s, largest_s = settings.timings.lease_s, log.hard_state.largest_lease_s
-        lease = LeaseState.at_startup(member_id, at=now.boot, lease_s=lease_s, largest_s=largest_s)
+        lease_s, longest_s = settings.timings.lease_s, log.hard_state.largest_lease_s
+        lease = LeaseState.at_startup(member_id, now=now.boot, lease_s=lease_s, longest_s=longest_s)
         log.record_lease_duration(lease_s)
-        self._context = context = MemberContext(member_id, log, machine, settings, now, lease)
+        self._context = context = MemberContext(member_id, log, state_machine, settings, now, lease)
         self.elections = Elections(context, rng)
         self.replication = Replication(context)
-        self.proposals = Proposals(context)
+        self.proposals = ProposalTracker(context)
         self._follower = Follower(context, self.proposals)
         self.compaction = LogCompaction(context)
         self.transfer = LeadershipTransfer(context)
         hooks = EngineHooks(
             elections=self.elections,
-            became_leader=self._became_leader,
-            became_follower=self._became_follower,
+            became_leader=self._on_became_leader,
+            became_follower=self._on_became_follower,
             broadcast=self.replication.broadcast,
-            apply=self.proposals.apply,
+            apply=self.proposals.apply_committed,
         )
-        self._engine = SyncObjEngine(member_id, log, settings.timings, hooks, mono=now.mono)
+        self._engine = SyncObjEngine(member_id, log, settings.timings, hooks, now_mono=now.mono)
         context.engine = self._engine
         if log.snapshot is not None:
-            machine.load(log.snapshot.state)
+            state_machine.load(log.snapshot.state)
             self._engine.restored_snapshot(log.snapshot.index)
         self._active_configuration: RaftConfiguration | None = None
         self._use_newest_configuration()
@@ -149,10 +149,10 @@ class RaftMember:
     @property
     def role(self) -> Role:
         """The current role; "waiting" if this member is not in its latest configuration."""
-        if self.configuration.find(self.id) is None:
+        if self.configuration.member(self.id) is None:
             return "waiting"
-        names: dict[int, Role] = {LEADER: "leader", CANDIDATE: "candidate"}
-        return names.get(self._engine.role, "follower")
+        role_names: dict[int, Role] = {LEADER: "leader", CANDIDATE: "candidate"}
+        return role_names.get(self._engine.role, "follower")
 
     @property
     def term(self) -> int:
@@ -208,7 +208,7 @@ class RaftMember:
         """
         return self.committed_configuration.epoch > BOOTSTRAP_EPOCH
 
-    def deadline(self) -> float:
+    def next_tick(self) -> float:
         """Return when `tick` is next due, on trio's clock. Any event may change this."""
         engine = self._engine
         return engine.heartbeat_due_at if engine.is_leader else self.elections.deadline()
@@ -219,9 +219,9 @@ class RaftMember:
         """Run any elections, heartbeats and commits that are due. Safe to call at any time."""
         return self._handle_event(now, lambda: None)
 
-    def begin_run(self, run: str, now: Now) -> Effects:
+    def begin_run(self, run_id: str, now: Now) -> Effects:
         """Durably record a new random run id for this process (see `handshake`)."""
-        return self._handle_event(now, lambda: self.log.begin_run(run))
+        return self._handle_event(now, lambda: self.log.begin_run(run_id))
 
     def bootstrap(self, configuration: RaftConfiguration, now: Now) -> Effects:
         """Bootstrap a cluster with ``configuration``, whose only voter is this member.
@@ -229,13 +229,13 @@ class RaftMember:
         Does nothing if this member has ever belonged to a cluster.
         """
 
-        def append() -> None:
+        def append_bootstrap_entry() -> None:
             if is_unused(self.log):
                 self.log.append(bootstrap_entry(configuration))
 
-        return self._handle_event(now, append)
+        return self._handle_event(now, append_bootstrap_entry)
 
-    def connected(self, peer: str, now: Now, *, run: AcceptedRun | None = None) -> Effects:
+    def on_connected(self, peer: str, now: Now, *, run: AcceptedRun | None = None) -> Effects:
         """Handle a new connection to ``peer``, which replaces any older one.
 
         ``run`` is the run id of the peer's process, or None if its release has no run ids.
@@ -243,32 +243,32 @@ class RaftMember:
 
         def add_peer() -> None:
             self._context.connected_peers[peer] = run
-            self.replication.connected(peer)
+            self.replication.on_connected(peer)
 
         return self._handle_event(now, add_peer)
 
-    def accept_run(self, peer: str, run: str, now: Now) -> Effects:
+    def accept_run(self, peer: str, run_id: str, now: Now) -> Effects:
         """Record the new run id that a connected peer has announced."""
 
-        def accept() -> None:
+        def update_run_id() -> None:
             if (peer_run := self._context.connected_peers.get(peer)) is not None:
-                self._context.connected_peers[peer] = peer_run._replace(run=run)
+                self._context.connected_peers[peer] = peer_run._replace(run=run_id)
 
-        return self._handle_event(now, accept)
+        return self._handle_event(now, update_run_id)
 
-    def disconnected(self, peer: str, now: Now) -> Effects:
+    def on_disconnected(self, peer: str, now: Now) -> Effects:
         """Handle the loss of the connection to ``peer``."""
 
         def remove_peer() -> None:
             self._context.connected_peers.pop(peer, None)
             if peer == self.leader:
-                self.elections.leader_disconnected()
+                self.elections.on_leader_disconnected()
 
         return self._handle_event(now, remove_peer)
 
     def receive(self, peer: str, message: Message, now: Now) -> Effects:
         """Handle a message from a peer that has completed the handshake."""
-        return self._handle_event(now, lambda: self._receive(peer, message))
+        return self._handle_event(now, lambda: self._dispatch_message(peer, message))
 
     def propose_all(self, commands: Sequence[bytes], now: Now) -> tuple[list[int], Effects]:
         """Propose encoded commands, and return the tickets that their `ProposalResult` will carry.
@@ -314,13 +314,13 @@ class RaftMember:
         effects = self._handle_event(now, self.replication.broadcast)
         return (self.term, self._context.lease.newest_round), effects
 
-    def is_round_confirmed(self, round_: tuple[int, int]) -> bool | None:
+    def is_round_confirmed(self, round_id: tuple[int, int]) -> bool | None:
         """Return whether a quorum has acknowledged the heartbeat that `begin_round` sent.
 
         The result is False if this member has since lost the leadership, and None while it is still
         waiting.
         """
-        term, round_number = round_
+        term, round_number = round_id
         if not self._engine.is_leader or self.term != term:
             return False
         confirmed_round = self._context.lease.confirmed_round(self.configuration.voters)
@@ -332,7 +332,7 @@ class RaftMember:
 
         Minus infinity if there is no such heartbeat, or it no longer counts toward the lease.
         """
-        newest_round = self._context.lease.newest_confirmed(self.configuration.voters)
+        newest_round = self._context.lease.newest_confirmed_round(self.configuration.voters)
         return -math.inf if newest_round is None else newest_round.sent_at
 
     def transfer_leadership(self, target: str | None, now: Now) -> tuple[str, Effects]:
@@ -354,7 +354,7 @@ class RaftMember:
         """Drop the lease after a clock jump (`safety.md` 1.1); the next round renews it."""
         self._context.lease = self._context.lease.forget_rounds()
 
-    def snapshot(self, now: Now) -> Effects:
+    def take_snapshot(self, now: Now) -> Effects:
         """Take a snapshot now, if anything was applied since the last one."""
         return self._handle_event(now, self.compaction.compact_now)
 
@@ -363,7 +363,7 @@ class RaftMember:
 
         ``state`` is the draft's state, encoded as bytes.
         """
-        return self._handle_event(now, lambda: self.compaction.store(draft, state))
+        return self._handle_event(now, lambda: self.compaction.store_snapshot(draft, state))
 
     # ----------------------------------------------------------------------- inside an event
 
@@ -394,7 +394,7 @@ class RaftMember:
         self._active_configuration = self.configuration
         for member in self.configuration.members:
             if member.id != self.id and not self._engine.has_peer(member.id):
-                self.replication.member_added(member.id)
+                self.replication.on_member_added(member.id)
         self._engine.use_configuration(self.configuration)
 
     def _run_due_work(self) -> None:
@@ -426,7 +426,7 @@ class RaftMember:
             leader_hint = f"; the leader is {leader}" if leader else ", and no leader is known"
             raise CommandRefused(f"{self.id} is not the leader{leader_hint}.")
 
-    def _receive(self, peer: str, message: Message) -> None:
+    def _dispatch_message(self, peer: str, message: Message) -> None:
         match message:
             case AppendEntries() | InstallSnapshot():
                 self._on_leader_message(peer, message)
@@ -471,12 +471,12 @@ class RaftMember:
         else:
             self._follower.on_chunk(peer, call)
 
-    def _became_leader(self) -> None:
+    def _on_became_leader(self) -> None:
         self._context.lease = self._context.lease.become_leader()
         self.transfer.end()
-        self.replication.became_leader()
+        self.replication.on_became_leader()
 
-    def _became_follower(self) -> None:
+    def _on_became_follower(self) -> None:
         self._context.lease = self._context.lease.become_follower()
         self.transfer.end()
 

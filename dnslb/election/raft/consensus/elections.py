@@ -40,7 +40,7 @@ class Elections:
         self._rng = rng
         self._pre_votes: set[str] = set()
         self._pre_vote_term = 0
-        self._pre_vote_until = -math.inf
+        self._pre_vote_deadline = -math.inf
         self._votes: set[str] = set()
         # Set only while a `TimeoutNow` is being handled.
         self._release: LeaseRelease | None = None
@@ -57,8 +57,8 @@ class Elections:
         name the incarnation of its directory.
         """
         log = self._context.log
-        me = log.configuration.find(self._context.id)
-        return me is not None and me.suffrage == "voter" and me.incarnation == log.incarnation
+        node = log.configuration.member(self._context.id)
+        return node is not None and node.suffrage == "voter" and node.incarnation == log.incarnation
 
     # ------------------------------------------------------------------------ the election timer
 
@@ -68,7 +68,7 @@ class Elections:
         due_at = engine.election_due_at
         if not self._is_voter():
             return math.inf if engine.leader is None else due_at
-        return due_at if due_at > self._context.now.mono else max(due_at, self._pre_vote_until)
+        return due_at if due_at > self._context.now.mono else max(due_at, self._pre_vote_deadline)
 
     def election_timeout_s(self) -> float:
         return self._rng.uniform(self._timings.election_s_min, self._timings.election_s_max)
@@ -77,25 +77,25 @@ class Elections:
         """Abandon our own pre-vote, and reject those of others for a while."""
         now = self.last_contact_at = self._context.now.mono
         self._trusts_leader_until = now + LEADER_STICKINESS * self._timings.election_s_min
-        self._pre_votes, self._pre_vote_until = set(), -math.inf
+        self._pre_votes, self._pre_vote_deadline = set(), -math.inf
 
-    def leader_disconnected(self) -> None:
+    def on_leader_disconnected(self) -> None:
         """Start an election soon, because the leader's process has probably exited."""
         engine = self._context.engine
         self._trusts_leader_until = -math.inf
         early_deadline = self._context.now.mono + self._rng.uniform(0, self._timings.heartbeat_s)
         engine.election_due_at = min(engine.election_due_at, early_deadline)
 
-    def on_timeout_now(self, peer: str, call: TimeoutNow) -> None:
+    def on_timeout_now(self, peer: str, request: TimeoutNow) -> None:
         """Handle the leader's request to take over, by starting an election immediately.
 
         The election must start while this message is being handled, because the leader's release of
         its lease (`LeaseRelease`) applies to no later election.
         """
         engine = self._context.engine
-        is_from_leader = call.term == engine.term and peer == engine.leader
+        is_from_leader = request.term == engine.term and peer == engine.leader
         if is_from_leader and not engine.is_leader and self._is_voter():
-            self._release = LeaseRelease(call.term, call.wait_s)
+            self._release = LeaseRelease(request.term, request.wait_s)
             engine.election_due_at = -math.inf
             engine.tick()
             self._release = None
@@ -117,8 +117,8 @@ class Elections:
             return True
         if self._pre_vote_term == term and len(self._pre_votes & voters) >= majority(len(voters)):
             return True
-        if context.now.mono >= self._pre_vote_until:
-            self._pre_vote_until = context.now.mono + self.election_timeout_s()
+        if context.now.mono >= self._pre_vote_deadline:
+            self._pre_vote_deadline = context.now.mono + self.election_timeout_s()
             self._pre_vote_term, self._pre_votes = term, {context.id}
             self.unplanned_term = term
             engine.leader = None
@@ -126,15 +126,15 @@ class Elections:
                 context.send(peer, PreVote(term, log.last, log.last_term))
         return False
 
-    def on_pre_vote(self, peer: str, call: PreVote) -> None:
+    def on_pre_vote(self, peer: str, request: PreVote) -> None:
         """Grant a pre-vote if the peer's log is up to date and no leader seems to be active."""
         context, log, engine = self._context, self._context.log, self._context.engine
-        is_up_to_date = (call.last_term, call.last_index) >= (log.last_term, log.last)
+        is_up_to_date = (request.last_term, request.last_index) >= (log.last_term, log.last)
         has_leader = engine.is_leader or context.now.mono < self._trusts_leader_until
-        is_granted = call.term > engine.term and is_up_to_date and not has_leader
+        is_granted = request.term > engine.term and is_up_to_date and not has_leader
         if is_granted:
-            self.unplanned_term = call.term
-        context.send(peer, PreVoteReply(call.term, engine.term, is_granted))
+            self.unplanned_term = request.term
+        context.send(peer, PreVoteReply(request.term, engine.term, is_granted))
 
     def on_pre_vote_reply(self, peer: str, reply: PreVoteReply) -> None:
         if reply.current_term > self._context.engine.term:
@@ -146,7 +146,7 @@ class Elections:
 
     def became_candidate(self, term: int) -> None:
         context, now = self._context, self._context.now
-        context.lease = context.lease.become_candidate(term, at=now.boot, release=self._release)
+        context.lease = context.lease.become_candidate(term, now=now.boot, release=self._release)
         self._votes, self._pre_votes = {context.id}, set()
 
     def send_request_vote(self, peer: str, term: int, last: int, last_term: int) -> None:
@@ -165,5 +165,5 @@ class Elections:
             return
         self._votes.add(peer)
         now_boot = context.now.boot
-        context.lease = context.lease.record_vote(vote.term, left_s=vote.left_s, now_boot=now_boot)
+        context.lease = context.lease.record_vote(vote.term, wait_s=vote.left_s, now_boot=now_boot)
         engine.on_vote(peer, vote.term)

@@ -26,12 +26,12 @@ A longer one could delay the next leader for too long.
 """
 
 
-def promise_s(lease_s: float) -> float:
+def promise_duration_s(lease_s: float) -> float:
     """Return how long a follower must honor a lease of ``lease_s``, allowing for clock drift."""
     return lease_s * (1 + CLOCK_DRIFT_MAX)
 
 
-PROMISE_S_MAX = promise_s(LEASE_S_MAX)
+PROMISE_S_MAX = promise_duration_s(LEASE_S_MAX)
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +78,7 @@ class RaftTimings:
                 f"election_s_min = {self.election_s_min:g}, or elections would end in split "
                 "votes"
             )
-        if promise_s(self.lease_s) > 2 * self.election_s_max:
+        if promise_duration_s(self.lease_s) > 2 * self.election_s_max:
             raise InvalidValue(
                 f"lease_s = {self.lease_s:g} is too long for election_s_max = "
                 f"{self.election_s_max:g}: waiting for the old lease to expire would take a "
@@ -171,15 +171,15 @@ class LeaseState(Struct, frozen=True):
     """For each member, the latest round of this term that it acknowledged."""
 
     @classmethod
-    def at_startup(cls, member: str, *, at: float, lease_s: float, largest_s: float) -> Self:
+    def at_startup(cls, member: str, *, now: float, lease_s: float, longest_s: float) -> Self:
         """Return the lease state of a member that has just started.
 
-        ``largest_s`` is the longest lease that it ever acknowledged, according to its store. It
+        ``longest_s`` is the longest lease that it ever acknowledged, according to its store. It
         does not know when it last did so, and therefore assumes that such a lease has just begun.
         This also applies to a first start, since the directory may have been lost.
         """
-        longest_lease_s = max(_validated_lease_s(lease_s), largest_s)
-        return cls(member, lease_s, promised_until=at + promise_s(longest_lease_s))
+        longest_lease_s = max(_validated_lease_s(lease_s), longest_s)
+        return cls(member, lease_s, promised_until=now + promise_duration_s(longest_lease_s))
 
     # ------------------------------------------------------------------------- every member
 
@@ -189,7 +189,7 @@ class LeaseState(Struct, frozen=True):
         If ``lease_s`` is the longest so far, it must be stored durably before the acknowledgement
         is sent.
         """
-        until_boot = now_boot + promise_s(_validated_lease_s(lease_s))
+        until_boot = now_boot + promise_duration_s(_validated_lease_s(lease_s))
         return replace(self, promised_until=max(self.promised_until, until_boot))
 
     def promised_lease_remaining_s(self, now_boot: float) -> float:
@@ -217,7 +217,7 @@ class LeaseState(Struct, frozen=True):
     # ---------------------------------------------------------------------------- candidate
 
     def become_candidate(
-        self, term: int, *, at: float, release: LeaseRelease | None = None
+        self, term: int, *, now: float, release: LeaseRelease | None = None
     ) -> Self:
         """Become a candidate in ``term``.
 
@@ -232,7 +232,7 @@ class LeaseState(Struct, frozen=True):
         inherits_lease = release is not None and release.term == term - 1
         waits_until = self.promised_until
         if release is not None and inherits_lease:
-            waits_until = at + release.wait_s
+            waits_until = now + release.wait_s
         return replace(
             self.become_follower(),
             term=term,
@@ -241,23 +241,23 @@ class LeaseState(Struct, frozen=True):
             waits_until=waits_until,
         )
 
-    def record_vote(self, term: int, *, left_s: float, now_boot: float) -> Self:
+    def record_vote(self, term: int, *, wait_s: float, now_boot: float) -> Self:
         """Record a vote for this candidate that arrived at ``now_boot``.
 
-        ``left_s`` is the time left on the last lease that the voter acknowledged. If this member
+        ``wait_s`` is the time left on the last lease that the voter acknowledged. If this member
         wins, it must wait that long before it writes DNS. The wait starts when the vote arrives,
         not when it was requested, because the voter may have acknowledged another lease in between.
         """
         if not self.campaigning or term != self.term:
             return self
-        if not (0 <= left_s <= PROMISE_S_MAX):
+        if not (0 <= wait_s <= PROMISE_S_MAX):
             raise InvalidValue(
                 "invalid vote from another member: the time left on the previous leader's "
-                f"lease ({left_s} s) is out of range"
+                f"lease ({wait_s} s) is out of range"
             )
         if self.inherits:
             return self
-        return replace(self, waits_until=max(self.waits_until, now_boot + left_s))
+        return replace(self, waits_until=max(self.waits_until, now_boot + wait_s))
 
     def become_leader(self) -> Self:
         """Become the leader. Every vote that counted must have been passed to
@@ -278,11 +278,11 @@ class LeaseState(Struct, frozen=True):
         if not self.leading:
             raise InvalidValue(f"{self.member} is not the leader")
         new_round = HeartbeatRound(self.newest_round + 1, now_boot, self.lease_s)
-        kept = tuple(round_ for round_ in self.rounds if round_.sent_at + round_.lease_s > now_boot)
+        tail = tuple(round_ for round_ in self.rounds if round_.sent_at + round_.lease_s > now_boot)
         return replace(
             self.promise(now_boot=now_boot, lease_s=self.lease_s),
             newest_round=new_round.number,
-            rounds=(*kept[1 - ROUNDS_MAX :], new_round),
+            rounds=(*tail[1 - ROUNDS_MAX :], new_round),
         )
 
     def acknowledge(self, voter: str, *, term: int, round_number: int) -> Self:
@@ -314,12 +314,12 @@ class LeaseState(Struct, frozen=True):
         Returns None if the lease was released, or if no recent heartbeat was acknowledged by a
         quorum.
         """
-        newest_round = None if self.released else self.newest_confirmed(voters)
+        newest_round = None if self.released else self.newest_confirmed_round(voters)
         if newest_round is None:
             return None
         return LeaseInterval(self.waits_until, newest_round.sent_at + newest_round.lease_s)
 
-    def newest_confirmed(self, voters: Collection[str]) -> HeartbeatRound | None:
+    def newest_confirmed_round(self, voters: Collection[str]) -> HeartbeatRound | None:
         """Return the latest heartbeat that a quorum acknowledged, or None if its record was
         discarded.
         """
@@ -347,9 +347,9 @@ class LeaseState(Struct, frozen=True):
         return replace(self, rounds=())
 
 
-def _validated_lease_s(value: float) -> float:
-    if not (0 < value <= LEASE_S_MAX):
+def _validated_lease_s(lease_s: float) -> float:
+    if not (0 < lease_s <= LEASE_S_MAX):
         raise InvalidValue(
-            f"invalid lease duration {value:g} s: must be positive and at most {LEASE_S_MAX:g} s"
+            f"invalid lease duration {lease_s:g} s: must be positive and at most {LEASE_S_MAX:g} s"
         )
-    return value
+    return lease_s

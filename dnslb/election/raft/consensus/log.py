@@ -17,8 +17,8 @@ from msgspec.structs import replace
 from dnslb.errors import InvalidValue
 
 MEMBERS_MAX = 15
-_ID = re.compile(r"[A-Za-z0-9._-]{1,128}")
-_TOKEN = re.compile(r"[0-9a-f]{1,64}")
+_MEMBER_ID_PATTERN = re.compile(r"[A-Za-z0-9._-]{1,128}")
+_HEX_ID_PATTERN = re.compile(r"[0-9a-f]{1,64}")
 ADDRESS_LENGTH_MAX = 300
 
 Suffrage = Literal["voter", "nonvoter"]
@@ -39,7 +39,7 @@ class RaftServer:
     """
 
     def __post_init__(self) -> None:
-        if not _ID.fullmatch(self.id):
+        if not _MEMBER_ID_PATTERN.fullmatch(self.id):
             raise InvalidValue(
                 f"invalid member id {self.id!r}: must be 1 to 128 letters, digits, '.', '_' or '-'"
             )
@@ -47,7 +47,7 @@ class RaftServer:
         is_valid_address = host and port.isascii() and port.isdigit() and 0 < int(port) < 65536
         if not is_valid_address or len(self.address) > ADDRESS_LENGTH_MAX:
             raise InvalidValue(f"invalid member address {self.address!r}: must be host:port")
-        if not _TOKEN.fullmatch(self.incarnation):
+        if not _HEX_ID_PATTERN.fullmatch(self.incarnation):
             raise InvalidValue(
                 f"invalid state directory id (incarnation) {self.incarnation!r}: must be "
                 "hexadecimal"
@@ -72,7 +72,7 @@ class RaftConfiguration:
     def __post_init__(self) -> None:
         if not self.members and not self.cluster_id:
             return
-        if not _TOKEN.fullmatch(self.cluster_id):
+        if not _HEX_ID_PATTERN.fullmatch(self.cluster_id):
             raise InvalidValue(f"invalid cluster id {self.cluster_id!r}: must be hexadecimal")
         if not 0 < self.epoch < 2**63:
             raise InvalidValue(f"invalid cluster epoch {self.epoch}: must be a number above 0")
@@ -93,7 +93,7 @@ class RaftConfiguration:
     def voters(self) -> frozenset[str]:
         return frozenset(member.id for member in self.members if member.suffrage == "voter")
 
-    def find(self, member_id: str) -> RaftServer | None:
+    def member(self, member_id: str) -> RaftServer | None:
         for member in self.members:  # A plain loop, for speed: this runs for every message.
             if member.id == member_id:
                 return member
@@ -117,9 +117,9 @@ class ConfigurationChange:
     new: RaftConfiguration
 
 
-def majority(voters: int) -> int:
+def majority(voter_count: int) -> int:
     """Return the quorum size for a cluster with this many voters."""
-    return voters // 2 + 1
+    return voter_count // 2 + 1
 
 
 def change_refusal_reason(change: ConfigurationChange, *, leader: str) -> str | None:
@@ -128,22 +128,22 @@ def change_refusal_reason(change: ConfigurationChange, *, leader: str) -> str | 
     At most one voter may be added or removed at a time, so that every old quorum overlaps every new
     one (`safety.md` 5.0).
     """
-    old_config, new = change.old, change.new
-    if new == old_config:
+    old_config, new_cfg = change.old, change.new
+    if new_cfg == old_config:
         return "The cluster already has this membership."
-    if new.cluster_id != old_config.cluster_id:
+    if new_cfg.cluster_id != old_config.cluster_id:
         return "The cluster id cannot be changed."
-    if new.epoch < old_config.epoch:
-        return f"The cluster's epoch cannot be lowered from {old_config.epoch} to {new.epoch}."
-    if len(old_config.voters ^ new.voters) > 1:
+    if new_cfg.epoch < old_config.epoch:
+        return f"The cluster's epoch cannot be lowered from {old_config.epoch} to {new_cfg.epoch}."
+    if len(old_config.voters ^ new_cfg.voters) > 1:
         return "Only one voter can be added or removed at a time."
-    if leader not in new.voters:
+    if leader not in new_cfg.voters:
         return (
             f"{leader} is the leader, so it must remain a voter. Run `dnslbctl raft "
             "leadership-transfer` first."
         )
-    for member in new.members:
-        old_member = old_config.find(member.id)
+    for member in new_cfg.members:
+        old_member = old_config.member(member.id)
         if old_member is not None and old_member.incarnation != member.incarnation:
             return (
                 f"{member.id} is already a member, but now runs with a different state "
@@ -155,7 +155,7 @@ def change_refusal_reason(change: ConfigurationChange, *, leader: str) -> str | 
 # ----------------------------------------------------------------------------------- entries
 
 _encode = msgspec.msgpack.Encoder(order="deterministic").encode
-_changes = msgspec.msgpack.Decoder(ConfigurationChange)
+_change_decoder = msgspec.msgpack.Decoder(ConfigurationChange)
 Decoded = TypeVar("Decoded")
 
 
@@ -171,9 +171,9 @@ def to_bytes(change: ConfigurationChange) -> bytes:
     return _encode(change)
 
 
-def from_bytes(data: bytes) -> ConfigurationChange:
+def decode_change(data: bytes) -> ConfigurationChange:
     """Decode a configuration change. Raises `InvalidValue` if the data is malformed."""
-    return decode(_changes, data, "invalid membership change")
+    return decode(_change_decoder, data, "invalid membership change")
 
 
 BOOTSTRAP_EPOCH = 1
@@ -182,7 +182,7 @@ BOOTSTRAP_EPOCH = 1
 The leader replaces it once all initial members are voters (`safety.md` 5.3).
 """
 
-COMMAND = b"\x00"
+COMMAND_TYPE = b"\x00"
 NO_OP = b"\x01"
 CONFIGURATION_TYPE = b"\x02"
 OPAQUE_TYPE = b"\x04"
@@ -209,7 +209,7 @@ FIRST_ENTRY = RaftEntry(NO_OP, 1, 0)
 
 def regular_command(data: bytes, version: int) -> bytes:
     """Encode a state machine command that requires command version ``version`` or newer."""
-    return COMMAND + bytes((version,)) + data
+    return COMMAND_TYPE + bytes((version,)) + data
 
 
 def opaque_command(data: bytes) -> bytes:
@@ -217,9 +217,9 @@ def opaque_command(data: bytes) -> bytes:
     return OPAQUE_TYPE + data if data else NO_OP
 
 
-def configuration_change(command: bytes) -> ConfigurationChange | None:
+def decode_config_command(command: bytes) -> ConfigurationChange | None:
     """Decode a configuration command; return None if the command is of another type."""
-    return from_bytes(command[1:]) if command[:1] == CONFIGURATION_TYPE else None
+    return decode_change(command[1:]) if command[:1] == CONFIGURATION_TYPE else None
 
 
 def configuration_command(change: ConfigurationChange) -> bytes:
@@ -352,15 +352,15 @@ class RaftLog:
         self._durable_first_index = self._entries[0].position
         self._durable_last_index = self.last if stored_member.entries else 0
         self._rewrite_from = self._durable_last_index + 1
-        self._durable_hard_state = self._old_hard_state = stored_member.hard_state
+        self._durable_hard_state = self._last_checked_hard_state = stored_member.hard_state
         self._new_snapshot: RaftSnapshot | None = None
         # The current run id of this process (see `handshake`), or "" before the first.
         self.run = ""
-        self._new_runs: list[str] = []
+        self._new_run_ids: list[str] = []
         self._peer_runs = dict(stored_member.accepted_runs)
         self._new_peer_runs: dict[str, AcceptedRun] = {}
-        self._changes: list[tuple[int, RaftConfiguration]] = []
-        self._read_changes(self._entries)
+        self._memberships: list[tuple[int, RaftConfiguration]] = []
+        self._track_config_changes(self._entries)
 
     # -------------------------------------------------------------------------------- reading
 
@@ -392,29 +392,29 @@ class RaftLog:
         The first entry is included even if it exceeds ``bytes_max``.
         """
         entries: list[RaftEntry] = []
-        size = 0
+        size_bytes = 0
         for entry in self._entries[index - self.first : index - self.first + count_max]:
-            size += len(entry.command)
-            if entries and size > bytes_max:
+            size_bytes += len(entry.command)
+            if entries and size_bytes > bytes_max:
                 break
             entries.append(entry)
         return tuple(entries)
 
     @property
     def configuration(self) -> RaftConfiguration:
-        if self._changes:
-            return self._changes[-1][1]
+        if self._memberships:
+            return self._memberships[-1][1]
         return self.snapshot.configuration if self.snapshot else RaftConfiguration()
 
     @property
     def configuration_index(self) -> int:
-        if self._changes:
-            return self._changes[-1][0]
+        if self._memberships:
+            return self._memberships[-1][0]
         return self.snapshot.configuration_index if self.snapshot else 0
 
     def configuration_at(self, index: int) -> tuple[int, RaftConfiguration]:
         """Return the configuration in effect at ``index``, as (its log index, configuration)."""
-        for position, configuration in reversed(self._changes):
+        for position, configuration in reversed(self._memberships):
             if position <= index:
                 return position, configuration
         if self.snapshot:
@@ -424,8 +424,8 @@ class RaftLog:
     def had_member(self, member_id: str) -> bool:
         """Return whether any configuration in the log or snapshot contains the member."""
         configurations = [self.snapshot.configuration] if self.snapshot else []
-        configurations += [configuration for _, configuration in self._changes]
-        return any(configuration.find(member_id) for configuration in configurations)
+        configurations += [configuration for _, configuration in self._memberships]
+        return any(configuration.member(member_id) for configuration in configurations)
 
     # ------------------------------------------------------------------------------- the log
 
@@ -438,7 +438,7 @@ class RaftLog:
                     f"an entry of term {entry.term} cannot follow one of term {self.last_term}"
                 )
             self._entries.append(entry)
-        self._read_changes(entries)
+        self._track_config_changes(entries)
 
     def truncate_from(self, index: int) -> None:
         """Remove the entry at ``index`` and all later ones."""
@@ -448,15 +448,15 @@ class RaftLog:
                 "are already committed"
             )
         del self._entries[index - self.first :]
-        self._changes = [change for change in self._changes if change[0] < index]
+        self._memberships = [change for change in self._memberships if change[0] < index]
         self._rewrite_from = min(self._rewrite_from, index)
 
-    def _read_changes(self, entries: Sequence[RaftEntry]) -> None:
+    def _track_config_changes(self, entries: Sequence[RaftEntry]) -> None:
         for entry in entries:
-            change = configuration_change(entry.command)
+            change = decode_config_command(entry.command)
             if change is not None:
                 self._adopt_cluster(change.new.cluster_id)
-                self._changes.append((entry.position, change.new))
+                self._memberships.append((entry.position, change.new))
 
     def _adopt_cluster(self, cluster_id: str) -> None:
         if self.hard_state.cluster_id not in ("", cluster_id):
@@ -500,18 +500,18 @@ class RaftLog:
 
     # ----------------------------------------------------------------------------------- runs
 
-    def begin_run(self, run: str) -> None:
+    def begin_run(self, run_id: str) -> None:
         """Record a new random run id. Call `sync` before announcing it to other members."""
-        self.run = run
-        self._new_runs.append(run)
+        self.run = run_id
+        self._new_run_ids.append(run_id)
 
-    def has_run(self, run: str) -> bool:
-        """Return whether this member's state directory has a record of the run id ``run``."""
-        return run in self._new_runs or self._store.has_run(run)
+    def has_run(self, run_id: str) -> bool:
+        """Return whether this member's state directory has a record of the run id ``run_id``."""
+        return run_id in self._new_run_ids or self._store.has_run(run_id)
 
     def accepted_run(self, member_id: str) -> str:
         """Return the last run id accepted from a current member, or "" if there is none."""
-        member, accepted_run = self.configuration.find(member_id), self._peer_runs.get(member_id)
+        member, accepted_run = self.configuration.member(member_id), self._peer_runs.get(member_id)
         if member is None or accepted_run is None or accepted_run.incarnation != member.incarnation:
             return ""
         return accepted_run.run
@@ -522,7 +522,7 @@ class RaftLog:
         Nothing is recorded unless the peer is a member and uses the state directory (incarnation)
         that the cluster configuration lists for it.
         """
-        member = self.configuration.find(member_id)
+        member = self.configuration.member(member_id)
         if member is None or member.incarnation != accepted_run.incarnation:
             return
         if self._peer_runs.get(member_id) != accepted_run:
@@ -549,7 +549,7 @@ class RaftLog:
             keep_bytes -= len(self._entries[position].command)
             position -= 1
         del self._entries[:position]
-        self._changes = [change for change in self._changes if change[0] >= self.first]
+        self._memberships = [change for change in self._memberships if change[0] >= self.first]
 
     def install_snapshot(self, snapshot: RaftSnapshot) -> None:
         """Install a snapshot from the leader that is ahead of this member's commit index.
@@ -568,9 +568,9 @@ class RaftLog:
         else:
             self._entries = [RaftEntry(NO_OP, snapshot.index, snapshot.term)]
             self._rewrite_from = 0
-        self._changes = [change for change in self._changes if change[0] > snapshot.index]
+        self._memberships = [change for change in self._memberships if change[0] > snapshot.index]
         if self.last == snapshot.index:
-            self._changes = []
+            self._memberships = []
         self.hard_state = replace(self.hard_state, commit=snapshot.index)
 
     # -------------------------------------------------------------------------------- writing
@@ -582,17 +582,17 @@ class RaftLog:
             or self._rewrite_from <= max(self.last, self._durable_last_index)
             or self.first != self._durable_first_index
             or self._new_snapshot is not None
-            or bool(self._new_runs or self._new_peer_runs)
+            or bool(self._new_run_ids or self._new_peer_runs)
         )
 
     def _has_new_hard_state(self) -> bool:
         """Return whether the hard state needs saving; a new commit index alone does not count."""
         hard_state, durable_state = self.hard_state, self._durable_hard_state
-        if hard_state is durable_state or hard_state is self._old_hard_state:
+        if hard_state is durable_state or hard_state is self._last_checked_hard_state:
             return False
         if replace(hard_state, commit=durable_state.commit) != durable_state:
             return True
-        self._old_hard_state = hard_state
+        self._last_checked_hard_state = hard_state
         return False
 
     def sync(self) -> None:
@@ -606,15 +606,15 @@ class RaftLog:
             entries=tuple(self._entries[start_index - self.first :]),
             hard_state=self.hard_state if self.hard_state != self._durable_hard_state else None,
             snapshot=self._new_snapshot,
-            run_ids=tuple(self._new_runs),
+            run_ids=tuple(self._new_run_ids),
             accepted_runs=self._new_peer_runs,
         )
         self._store.commit(batch)
         self._durable_first_index, self._durable_last_index = self.first, self.last
-        self._durable_hard_state = self._old_hard_state = self.hard_state
+        self._durable_hard_state = self._last_checked_hard_state = self.hard_state
         self._rewrite_from = self.last + 1
         self._new_snapshot = None
-        self._new_runs, self._new_peer_runs = [], {}
+        self._new_run_ids, self._new_peer_runs = [], {}
 
     def close(self) -> None:
         self._store.close()

@@ -177,7 +177,7 @@ Message = (
 )
 
 _encode = msgspec.msgpack.Encoder().encode
-_messages = msgspec.msgpack.Decoder(Message)
+_message_decoder = msgspec.msgpack.Decoder(Message)
 
 
 def to_bytes(message: Message) -> bytes:
@@ -186,7 +186,7 @@ def to_bytes(message: Message) -> bytes:
 
 def from_bytes(data: bytes) -> Message:
     """Decode and validate a Raft message. Raises `InvalidValue` if it is malformed."""
-    message: Message = decode(_messages, data, "invalid Raft message")
+    message: Message = decode(_message_decoder, data, "invalid Raft message")
     if isinstance(message, AppendEntries):
         for entry in message.entries:
             if not 0 < len(entry.command) <= COMMAND_BYTES_MAX:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from dnslb.election.raft.consensus.context import MemberContext
-from dnslb.election.raft.consensus.log import COMMAND, COMMAND_BYTES_MAX, RaftEntry
+from dnslb.election.raft.consensus.log import COMMAND_BYTES_MAX, COMMAND_TYPE, RaftEntry
 from dnslb.errors import CommandRefused, StoreError
 
 PENDING_MAX = 1024
@@ -30,14 +30,14 @@ class ProposalResult:
     """The value that the state machine returned, or the exception that it raised."""
 
 
-class Proposals:
+class ProposalTracker:
     """Follows this member's proposals from the log to the state machine."""
 
     def __init__(self, context: MemberContext) -> None:
         self._context = context
         self._last_ticket = 0
         # The proposals that have no result yet: log index -> (ticket, term).
-        self.pending: dict[int, tuple[int, int]] = {}
+        self.open_by_index: dict[int, tuple[int, int]] = {}
         # The results that the current event has produced so far.
         self.results: list[ProposalResult] = []
 
@@ -46,7 +46,7 @@ class Proposals:
 
         ``queued_count`` is the number of other commands that the caller will propose first.
         """
-        if len(self.pending) + queued_count + len(commands) > PENDING_MAX:
+        if len(self.open_by_index) + queued_count + len(commands) > PENDING_MAX:
             raise CommandRefused(f"{PENDING_MAX} commands are already pending; try again later.")
         if any(len(command) > COMMAND_BYTES_MAX for command in commands):
             raise CommandRefused(f"The command exceeds the limit of {COMMAND_BYTES_MAX} bytes.")
@@ -61,14 +61,14 @@ class Proposals:
         for ticket, command in zip(tickets, commands, strict=True):
             entry = RaftEntry(command, log.last + 1, self._context.engine.term)
             log.append(entry)
-            self.pending[entry.position] = (ticket, entry.term)
+            self.open_by_index[entry.position] = (ticket, entry.term)
 
-    def apply(self, entry: RaftEntry) -> None:
+    def apply_committed(self, entry: RaftEntry) -> None:
         """Apply the next committed entry, and complete the proposal that was waiting for it."""
-        result = self._apply_entry(entry) if entry.command[:1] == COMMAND else None
-        if entry.position not in self.pending:
+        result = self._apply_entry(entry) if entry.command[:1] == COMMAND_TYPE else None
+        if entry.position not in self.open_by_index:
             return
-        ticket, term = self.pending.pop(entry.position)
+        ticket, term = self.open_by_index.pop(entry.position)
         if term == entry.term:
             self.results.append(ProposalResult(ticket, entry.position, "applied", result))
         else:
@@ -79,21 +79,21 @@ class Proposals:
 
         An exception does not stop the log, because every member raises the same one.
         """
-        known = self._context.settings.command_version
+        limit = self._context.settings.command_version
         version = entry.command[1] if len(entry.command) > 1 else 0
-        if version > known:
+        if version > limit:
             raise StoreError(
                 "This member cannot read the Raft log, because a newer dnslb wrote to it "
-                f"(command version {version}; this dnslb supports only up to {known}). Upgrade "
+                f"(command version {version}; this dnslb supports only up to {limit}). Upgrade "
                 "this member."
             )
         try:
             return self._context.state_machine.apply(entry.position, entry.command[2:])
-        except Exception as e:  # noqa: BLE001 (whatever it is, it may not stop the log)
-            return e
+        except Exception as error:  # noqa: BLE001 (whatever it is, it may not stop the log)
+            return error
 
-    def overwritten_up_to(self, index: int) -> None:
+    def complete_overwritten(self, index: int) -> None:
         """Complete the proposals whose entries the leader's snapshot has replaced."""
-        for position in [entry_index for entry_index in self.pending if entry_index <= index]:
-            ticket, _ = self.pending.pop(position)
+        for position in [entry_index for entry_index in self.open_by_index if entry_index <= index]:
+            ticket, _ = self.open_by_index.pop(position)
             self.results.append(ProposalResult(ticket, position, "unknown"))

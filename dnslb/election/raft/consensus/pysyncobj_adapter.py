@@ -114,12 +114,12 @@ class _SyncObjJournal:
         """Do nothing; our log needs no periodic flush."""
 
 
-class _Poller:
+class _NoOpPoller:
     def poll(self, _: float) -> None:
         """Do nothing; pysyncobj has no sockets to poll here."""
 
 
-class _Transport(Transport):  # type: ignore[misc]  # pysyncobj has no types
+class _VoteTransport(Transport):  # type: ignore[misc]  # pysyncobj has no types
     """Passes pysyncobj's outgoing vote requests and votes to `ElectionHooks`; it sends nothing
     else.
     """
@@ -143,7 +143,7 @@ class _Transport(Transport):  # type: ignore[misc]  # pysyncobj has no types
 
 FOLLOWER, CANDIDATE, LEADER = range(3)
 
-_node = lru_cache(64)(Node)
+_node_for_id = lru_cache(64)(Node)
 """Returns pysyncobj's `Node` object for a member id, cached."""
 
 
@@ -169,17 +169,17 @@ class SyncObjEngine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
 
     def __init__(
         self,
-        member: str,
+        member_id: str,
         log: RaftLog,
         timings: RaftTimings,
         hooks: EngineHooks,
         *,
-        mono: float,
+        now_mono: float,
     ) -> None:
-        EngineClock.mono = mono
+        EngineClock.mono = now_mono
         self._hooks = hooks
         self._log = log
-        self._transport = _Transport(hooks.elections)
+        self._transport = _VoteTransport(hooks.elections)
         # pysyncobj's constructor evaluates all our properties before it has set this attribute.
         self._SyncObj__newAppendEntriesTime = 0.0
         conf = SyncObjConf(
@@ -195,7 +195,7 @@ class SyncObjEngine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
             leaderFallbackTimeout=timings.election_s_max,
             connectionTimeout=timings.election_s_max,
         )
-        super().__init__(_node(member), [], conf=conf, transport=self._transport)
+        super().__init__(_node_for_id(member_id), [], conf=conf, transport=self._transport)
         missing_attributes = sorted(SyncObjEngine.__annotations__.keys() - self.__dict__.keys())
         if missing_attributes:
             raise ImportError(f"pysyncobj {VERSION} lacks {', '.join(missing_attributes)}")
@@ -221,7 +221,7 @@ class SyncObjEngine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
 
     @leader.setter
     def leader(self, peer: str | None) -> None:
-        self._SyncObj__raftLeader = None if peer is None else _node(peer)
+        self._SyncObj__raftLeader = None if peer is None else _node_for_id(peer)
 
     @property
     def commit(self) -> int:
@@ -257,18 +257,18 @@ class SyncObjEngine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
 
     def has_peer(self, peer: str) -> bool:
         """Return whether ``peer`` is another member of the current configuration."""
-        return _node(peer) in self._SyncObj__raftMatchIndex
+        return _node_for_id(peer) in self._SyncObj__raftMatchIndex
 
     def match_of(self, peer: str) -> int:
-        return self._SyncObj__raftMatchIndex.get(_node(peer), 0)
+        return self._SyncObj__raftMatchIndex.get(_node_for_id(peer), 0)
 
     def record_response(self, peer: str, match: int) -> None:
         """Record that ``peer`` responded and has the log up to index ``match``.
 
         A leader steps down if a quorum has not responded for too long.
         """
-        self._SyncObj__raftMatchIndex[_node(peer)] = match
-        self._SyncObj__lastResponseTime[_node(peer)] = EngineClock.mono
+        self._SyncObj__raftMatchIndex[_node_for_id(peer)] = match
+        self._SyncObj__lastResponseTime[_node_for_id(peer)] = EngineClock.mono
 
     # -------------------------------------------------------------------------------- events
 
@@ -298,7 +298,7 @@ class SyncObjEngine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         self._deliver(peer, type="response_vote", term=term)
 
     def _deliver(self, peer: str, **message: object) -> None:
-        self._transport._onMessageReceived(_node(peer), message)
+        self._transport._onMessageReceived(_node_for_id(peer), message)
 
     def raise_commit(self, index: int) -> None:
         """Advance a follower's commit index to ``index``.
@@ -325,11 +325,11 @@ class SyncObjEngine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
 
     def use_configuration(self, configuration: RaftConfiguration) -> None:
         """Switch to ``configuration``, which must be the latest in the log, committed or not."""
-        peer_nodes = {_node(member.id) for member in configuration.members} - {self.selfNode}
-        voters = {_node(voter_id) for voter_id in configuration.voters} & peer_nodes
+        peer_nodes = {_node_for_id(member.id) for member in configuration.members} - {self.selfNode}
+        voters = {_node_for_id(voter_id) for voter_id in configuration.voters} & peer_nodes
         self._SyncObj__otherNodes, self._SyncObj__readonlyNodes = voters, peer_nodes - voters
-        match, response_times = self._SyncObj__raftMatchIndex, self._SyncObj__lastResponseTime
-        self._SyncObj__raftMatchIndex = {node: match.get(node, 0) for node in peer_nodes}
+        old_indexes, response_times = self._SyncObj__raftMatchIndex, self._SyncObj__lastResponseTime
+        self._SyncObj__raftMatchIndex = {node: old_indexes.get(node, 0) for node in peer_nodes}
         self._SyncObj__lastResponseTime = {
             node: response_times.get(node, EngineClock.mono) for node in peer_nodes
         }
@@ -375,8 +375,8 @@ OVERRIDDEN_METHODS = tuple(name for name in vars(SyncObjEngine) if name.startswi
 def check_pysyncobj() -> None:
     """Raise `ImportError` unless the installed pysyncobj is the pinned release."""
     missing_methods = [name for name in OVERRIDDEN_METHODS if not hasattr(SyncObj, name)]
-    names = ("createJournal", "createPoller", "monotonicTime")
-    missing_methods += [name for name in names if not hasattr(syncobj, name)]
+    patched_names = ("createJournal", "createPoller", "monotonicTime")
+    missing_methods += [name for name in patched_names if not hasattr(syncobj, name)]
     if VERSION != PINNED_VERSION or missing_methods:
         raise ImportError(
             f"dnslb requires pysyncobj {PINNED_VERSION}; the installed version is {VERSION}"
@@ -386,5 +386,5 @@ def check_pysyncobj() -> None:
 
 check_pysyncobj()
 syncobj.createJournal = lambda journal: journal
-syncobj.createPoller = lambda _: _Poller()
+syncobj.createPoller = lambda _: _NoOpPoller()
 syncobj.monotonicTime = lambda: EngineClock.mono

@@ -30,7 +30,7 @@ class _FollowerProgress:
 
     next: int = 0
     """The index of the next entry to send (nextIndex in the Raft paper)."""
-    sequence: int = 0
+    sent_seq: int = 0
     """The sequence number of the last message sent to the follower."""
     acked_seq: int = 0
     """The highest sequence number that the follower has responded to."""
@@ -49,7 +49,7 @@ class _FollowerProgress:
 
     def restart_at(self, index: int) -> None:
         """Stop waiting for the replies to messages in flight, and continue from entry ``index``."""
-        self.stale_through = self.acked_seq = self.chunk_sequence = self.sequence
+        self.stale_through = self.acked_seq = self.chunk_sequence = self.sent_seq
         self.next = index
 
 
@@ -60,7 +60,7 @@ class Replication:
         self._context = context
         self._log = context.log
         self._timings = context.settings.timings
-        self._peers: defaultdict[str, _FollowerProgress] = defaultdict(_FollowerProgress)
+        self._followers: defaultdict[str, _FollowerProgress] = defaultdict(_FollowerProgress)
         # The (last index, commit index) of the latest broadcast.
         self._announced_indexes = (0, 0)
         # Caches the (index, CRC-32) of the snapshot being sent.
@@ -68,28 +68,28 @@ class Replication:
 
     def replied_at(self, peer: str) -> float | None:
         """Return when this leader last got a response from ``peer``, on trio's clock."""
-        return self._peers[peer].last_reply_at
+        return self._followers[peer].last_reply_at
 
-    def became_leader(self) -> None:
+    def on_became_leader(self) -> None:
         """Forget the followers' progress in earlier terms."""
-        for peer, old_progress in self._peers.items():
+        for peer, old_progress in self._followers.items():
             # Continue each peer's sequence numbers instead of restarting them, so that a reply from
             # an earlier term cannot match a new request.
-            self._peers[peer] = _FollowerProgress(sequence=old_progress.sequence)
-            self._peers[peer].restart_at(self._log.last + 1)
+            self._followers[peer] = _FollowerProgress(sent_seq=old_progress.sent_seq)
+            self._followers[peer].restart_at(self._log.last + 1)
 
-    def member_added(self, peer: str) -> None:
+    def on_member_added(self, peer: str) -> None:
         """Assume that a new member has the whole log, until its first response shows otherwise.
 
         A re-added member may have a different log than before.
         """
-        self._peers[peer].next = self._log.last + 1
+        self._followers[peer].next = self._log.last + 1
 
-    def connected(self, peer: str) -> None:
+    def on_connected(self, peer: str) -> None:
         """Resume replication on a new connection; messages on the previous one are lost."""
         engine = self._context.engine
-        self._peers[peer].restart_at((engine.match_of(peer) or self._log.last) + 1)
-        if engine.is_leader and self._log.configuration.find(peer) is not None:
+        self._followers[peer].restart_at((engine.match_of(peer) or self._log.last) + 1)
+        if engine.is_leader and self._log.configuration.member(peer) is not None:
             engine.heartbeat_due_at = self._context.now.mono - 1
 
     def is_announced(self) -> bool:
@@ -107,23 +107,23 @@ class Replication:
         context.lease = context.lease.begin_heartbeat_round(now_boot=context.now.boot)
         self._announced_indexes = (log.last, context.engine.commit)
         for member in log.configuration.members:
-            if member.id in context.connected_peers and not self._send_missing(member.id):
+            if member.id in context.connected_peers and not self._send_missing_entries(member.id):
                 self._send_heartbeat(member.id)
 
-    def _send_missing(self, peer: str) -> bool:
+    def _send_missing_entries(self, peer: str) -> bool:
         """Send a follower the entries or snapshot chunk that it lacks; return whether any was sent.
 
         Nothing is sent if the follower is up to date or too many messages are in flight.
         """
-        progress, log = self._peers[peer], self._log
+        progress, log = self._followers[peer], self._log
         if progress.next <= log.first:
             return self._send_chunk(peer)
-        old_sequence = progress.sequence
-        while progress.next <= log.last and progress.sequence - progress.acked_seq < INFLIGHT_MAX:
+        old_sequence = progress.sent_seq
+        while progress.next <= log.last and progress.sent_seq - progress.acked_seq < INFLIGHT_MAX:
             entries = log.read_from(progress.next, bytes_max=BATCH_BYTES_MAX, count_max=ENTRIES_MAX)
             prev_index, progress.next = progress.next - 1, entries[-1].position + 1
             self._send_append_entries(peer, prev_index, entries)
-        return progress.sequence > old_sequence
+        return progress.sent_seq > old_sequence
 
     def _send_heartbeat(self, peer: str) -> None:
         """Send an empty AppendEntries.
@@ -131,9 +131,9 @@ class Replication:
         If the follower needs a snapshot, the message refers to `FIRST_ENTRY`, which every log
         matches.
         """
-        after = self._peers[peer].next
-        needs_snapshot = after <= self._log.first
-        self._send_append_entries(peer, FIRST_ENTRY.position if needs_snapshot else after - 1, ())
+        index = self._followers[peer].next
+        needs_snapshot = index <= self._log.first
+        self._send_append_entries(peer, FIRST_ENTRY.position if needs_snapshot else index - 1, ())
 
     def _send_append_entries(self, peer: str, prev: int, entries: tuple[RaftEntry, ...]) -> None:
         # The first entry is identical in every log, so its term is known even after compaction.
@@ -144,15 +144,15 @@ class Replication:
                 f"cannot send log entries to {peer}: the preceding entry ({prev}) is not in "
                 "this member's Raft log"
             )
-        progress = self._peers[peer]
-        progress.sequence += 1
+        progress = self._followers[peer]
+        progress.sent_seq += 1
         self._context.send(
             peer,
             AppendEntries(
                 term=self._context.engine.term,
                 round=self._context.lease.newest_round,
                 lease_s=self._timings.lease_s,
-                sequence=progress.sequence,
+                sequence=progress.sent_seq,
                 commit=self._context.engine.commit,
                 prev_index=prev,
                 prev_term=prev_term,
@@ -165,24 +165,27 @@ class Replication:
 
         Nothing is sent while a recently sent chunk is still unacknowledged.
         """
-        one, snapshot = self._peers[peer], self._log.snapshot
+        progress, snapshot = self._followers[peer], self._log.snapshot
         if snapshot is None:
             raise RaftInvariantError(f"{peer} needs a snapshot, but none exists")
         timeout_s = self._timings.election_s_max
-        if one.chunk_sequence > one.acked_seq and self._context.now.mono < one.chunk_at + timeout_s:
+        if (
+            progress.chunk_sequence > progress.acked_seq
+            and self._context.now.mono < progress.chunk_at + timeout_s
+        ):
             return False
         if self._snapshot_digest[0] != snapshot.index:
             self._snapshot_digest = (snapshot.index, zlib.crc32(snapshot.state))
-        offset = min(one.snapshot_offset, len(snapshot.state))
-        one.sequence += 1
-        one.chunk_sequence, one.chunk_at = one.sequence, self._context.now.mono
+        offset = min(progress.snapshot_offset, len(snapshot.state))
+        progress.sent_seq += 1
+        progress.chunk_sequence, progress.chunk_at = progress.sent_seq, self._context.now.mono
         self._context.send(
             peer,
             InstallSnapshot(
                 term=self._context.engine.term,
                 round=self._context.lease.newest_round,
                 lease_s=self._timings.lease_s,
-                sequence=one.sequence,
+                sequence=progress.sent_seq,
                 index=snapshot.index,
                 index_term=snapshot.term,
                 configuration=snapshot.configuration,
@@ -203,27 +206,27 @@ class Replication:
         context, engine = self._context, self._context.engine
         if not (engine.is_leader and reply.term == engine.term and engine.has_peer(peer)):
             return
-        progress, last_index, match = self._peers[peer], self._log.last, engine.match_of(peer)
+        progress, last_index, index = self._followers[peer], self._log.last, engine.match_of(peer)
         is_past_end = reply.matches and reply.next_index > last_index + 1
-        if reply.sequence > progress.sequence or is_past_end:
+        if reply.sequence > progress.sent_seq or is_past_end:
             raise RaftInvariantError(
                 f"Raft protocol violation: {peer} acknowledged message {reply.sequence} and "
-                f"log index {reply.next_index - 1}, but was only sent message {progress.sequence} "
+                f"log index {reply.next_index - 1}, but was only sent message {progress.sent_seq} "
                 f"and index {last_index}"
             )
         progress.last_reply_at = context.now.mono
         progress.acked_seq = max(progress.acked_seq, reply.sequence)
         context.lease = context.lease.acknowledge(peer, term=reply.term, round_number=reply.round)
         if reply.matches:
-            if reply.next_index - 1 > match:
-                match = reply.next_index - 1
+            if reply.next_index - 1 > index:
+                index = reply.next_index - 1
                 progress.next = max(progress.next, reply.next_index)
         elif reply.sequence > progress.stale_through:
             # The follower rejected our log index. Other messages that are already in flight used
             # the same wrong index, so ignore their rejections.
-            progress.stale_through = progress.sequence
-            progress.next = max(match + 1, min(reply.next_index, progress.next - 1), 2)
-        engine.record_response(peer, match)
+            progress.stale_through = progress.sent_seq
+            progress.next = max(index + 1, min(reply.next_index, progress.next - 1), 2)
+        engine.record_response(peer, index)
         snapshot = self._log.snapshot
         if snapshot is not None and reply.snapshot == snapshot.index:
             progress.snapshot_offset = reply.offset
@@ -231,4 +234,4 @@ class Replication:
             progress.snapshot_offset = 0
         if progress.next <= last_index and peer in context.connected_peers:
             # The follower still lacks entries, so send them now instead of at the next heartbeat.
-            self._send_missing(peer)
+            self._send_missing_entries(peer)

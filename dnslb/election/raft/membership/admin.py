@@ -19,7 +19,7 @@ from dnslb.election.raft.membership.join_version_check import may_join
 from dnslb.election.raft.membership.removals import RemovalNotices
 from dnslb.election.raft.network.handshake import ProbeFailed
 from dnslb.election.raft.node import RaftNode, await_outcome
-from dnslb.election.raft.peers.forwarding import LeaderForwarding
+from dnslb.election.raft.peers.forwarding import RequestForwarder
 from dnslb.election.raft.peers.peer_queries import NAMED_LEADER_PATH
 from dnslb.errors import CommandRefused, InvalidValue, NoLeader
 from dnslb.model.election.cluster import ClusterCommand, ClusterReply, Role
@@ -31,15 +31,15 @@ CATCH_UP_TIMEOUT_S = 20.0
 ROLLBACK_TIMEOUT_S = 5.0
 
 
-def why_not_electable(voters: Collection[str], responsive: Collection[str]) -> str | None:
+def why_not_electable(voters: Collection[str], reachable_ids: Collection[str]) -> str | None:
     """Return why these voters could not elect a leader, or None if a quorum of them is up."""
     quorum = majority(len(voters))
-    up = sorted(set(voters) & set(responsive))
-    if len(up) >= quorum:
+    up_ids = sorted(set(voters) & set(reachable_ids))
+    if len(up_ids) >= quorum:
         return None
     return (
         f"after this change, the cluster would have {len(voters)} voters with a quorum of "
-        f"{quorum}, but only {len(up)} can be reached ({', '.join(up) or 'none'}), so no "
+        f"{quorum}, but only {len(up_ids)} can be reached ({', '.join(up_ids) or 'none'}), so no "
         "leader could be elected. First start the other voters, or remove those that are "
         "permanently lost."
     )
@@ -77,8 +77,8 @@ class MembershipChanges:
         """
         async with self._lock:
             await self._check_preconditions(previous_index)
-            before = self._configuration.find(member_id)
-            if before is not None and before.suffrage == "voter" and suffrage == "nonvoter":
+            prev = self._configuration.member(member_id)
+            if prev is not None and prev.suffrage == "voter" and suffrage == "nonvoter":
                 raise CommandRefused(
                     f"{member_id} is already a voter. To make it a non-voter, run `dnslbctl "
                     f"raft demote-voter {member_id}`."
@@ -86,18 +86,18 @@ class MembershipChanges:
             try:
                 new_member = await self._probe_member(member_id, address, suffrage)
             except CommandRefused:
-                if before is None or (before.address, before.suffrage) != (address, suffrage):
+                if prev is None or (prev.address, prev.suffrage) != (address, suffrage):
                     raise
                 # The member is unreachable, but it was already added with this address and voting
                 # status, so nothing has to change.
-                new_member = before
-            if before == new_member:
+                new_member = prev
+            if prev == new_member:
                 return self._node.member.log.configuration_index
-            if before is not None and before.incarnation != new_member.incarnation:
-                if address != before.address and member_id in self._members_up():
+            if prev is not None and prev.incarnation != new_member.incarnation:
+                if address != prev.address and member_id in self._members_up():
                     raise CommandRefused(
                         f"Two instances have the id {member_id}: the member running at "
-                        f"{before.address}, and the instance at {address}. Give the instance "
+                        f"{prev.address}, and the instance at {address}. Give the instance "
                         f"at {address} a different instance-identifier."
                     )
                 raise CommandRefused(
@@ -105,16 +105,16 @@ class MembershipChanges:
                     f"directory. Run `dnslbctl raft remove-server {member_id}` first, then add "
                     "it again."
                 )
-            if suffrage == "nonvoter" or (before is not None and before.suffrage == "voter"):
-                return await self._change(self._configuration.with_member(new_member))
-            return await self._promote(before, new_member, timeout_s)
+            if suffrage == "nonvoter" or (prev is not None and prev.suffrage == "voter"):
+                return await self._commit_configuration(self._configuration.with_member(new_member))
+            return await self._promote(prev, new_member, timeout_s)
 
     async def _probe_member(self, member_id: str, address: str, suffrage: Suffrage) -> RaftServer:
         """Return the member found at ``address``; raise `CommandRefused` if it may not join."""
-        me = self._node.identity()
-        if member_id == me.id:
-            own = self._configuration.find(member_id)
-            if own is not None and self._configuration.voters == {me.id} and suffrage == "voter":
+        ident = self._node.identity()
+        if member_id == ident.id:
+            own = self._configuration.member(member_id)
+            if own is not None and self._configuration.voters == {ident.id} and suffrage == "voter":
                 return _validated_member(member_id, address, suffrage, own.incarnation)
             if own is None or (own.address, own.suffrage) != (address, suffrage):
                 raise CommandRefused(
@@ -122,60 +122,60 @@ class MembershipChanges:
                     "`dnslbctl raft leadership-transfer` first."
                 )
             return own
-        taken = [server.id for server in self._configuration.members if server.address == address]
-        if taken and taken != [member_id]:
-            refusal = f"{address} is already the address of the member {taken[0]}"
-            if taken[0] not in self._members_up():
+        holders = [server.id for server in self._configuration.members if server.address == address]
+        if holders and holders != [member_id]:
+            refusal = f"{address} is already the address of the member {holders[0]}"
+            if holders[0] not in self._members_up():
                 refusal += (
                     ", which is not responding. To replace it, run `dnslbctl raft remove-server "
-                    f"{taken[0]}` first"
+                    f"{holders[0]}` first"
                 )
             raise CommandRefused(f"{refusal}.")
         # Validate the id and address before connecting.
         _validated_member(member_id, address, suffrage, "0")
         try:
             hello = await self._node.transport.probe(member_id, address)
-        except ProbeFailed as e:
-            if e.failure.responded or e.failure.step:
+        except ProbeFailed as error:
+            if error.failure.responded or error.failure.step:
                 raise
-            step = f"start dnslb on {member_id} first, or check the address"
-            raise ProbeFailed(replace(e.failure, step=step)) from e
-        if not may_join(hello.command_version, me.command_version):
+            advice = f"start dnslb on {member_id} first, or check the address"
+            raise ProbeFailed(replace(error.failure, step=advice)) from error
+        if not may_join(hello.command_version, ident.command_version):
             raise CommandRefused(
                 f"{member_id} runs an older dnslb release than the leader: upgrade it first."
             )
-        if hello.cluster_id not in ("", me.cluster_id):
+        if hello.cluster_id not in ("", ident.cluster_id):
             raise CommandRefused(
                 f"{member_id} belongs to cluster {hello.cluster_id}, not to this cluster "
-                f"({me.cluster_id}). Stop it, move its state directory away, start it without "
+                f"({ident.cluster_id}). Stop it, move its state directory away, start it without "
                 "--raft-bootstrap, and then add it."
             )
         return _validated_member(member_id, address, suffrage, hello.incarnation)
 
-    async def _promote(self, before: RaftServer | None, voter: RaftServer, timeout_s: float) -> int:
+    async def _promote(self, prev: RaftServer | None, voter: RaftServer, timeout_s: float) -> int:
         failure = f"{voter.id} did not catch up with the leader's log within {timeout_s:g} s."
         nonvoter = replace(voter, suffrage="nonvoter")
         self.staged_ids |= {voter.id}
         try:
             with trio.move_on_after(timeout_s):
-                if before != nonvoter:
-                    await self._change(self._configuration.with_member(nonvoter))
+                if prev != nonvoter:
+                    await self._commit_configuration(self._configuration.with_member(nonvoter))
                 await self._poll_until(lambda: self._is_caught_up(voter.id))
-                return await self._change(self._configuration.with_member(voter))
-        except CommandRefused as e:
-            failure = str(e)
+                return await self._commit_configuration(self._configuration.with_member(voter))
+        except CommandRefused as error:
+            failure = str(error)
         finally:
             self.staged_ids -= {voter.id}
-        await self._roll_back(before, voter.id, failure)
+        await self._roll_back(prev, voter.id, failure)
         raise CommandRefused(f"{failure} The membership is unchanged.")
 
-    async def _roll_back(self, before: RaftServer | None, member_id: str, failure: str) -> None:
+    async def _roll_back(self, prev: RaftServer | None, member_id: str, failure: str) -> None:
         """Undo a failed promotion. Raises `CommandRefused` if that is not committed in time."""
         config = self._configuration
-        reverted = config.without(member_id) if before is None else config.with_member(before)
+        old_config = config.without(member_id) if prev is None else config.with_member(prev)
         with trio.move_on_after(ROLLBACK_TIMEOUT_S):
-            if reverted != config:
-                await self._change(reverted)
+            if old_config != config:
+                await self._commit_configuration(old_config)
             return
         raise CommandRefused(
             f"{failure} dnslb tried to undo the membership change for {member_id}, but a "
@@ -197,7 +197,7 @@ class MembershipChanges:
                 return self._node.member.log.configuration_index
             await self._check_electable(self._configuration.voters - {member_id})
             nonvoter = replace(member, suffrage="nonvoter")
-            return await self._change(self._configuration.with_member(nonvoter))
+            return await self._commit_configuration(self._configuration.with_member(nonvoter))
 
     async def remove(self, member_id: str, *, previous_index: int = 0) -> int:
         """Remove a member from the cluster. Does nothing if it was already removed."""
@@ -205,18 +205,18 @@ class MembershipChanges:
             await self._check_preconditions(previous_index)
             log = self._node.member.log
             was_member = member_id in self._node.removed_members or log.had_member(member_id)
-            if was_member and self._configuration.find(member_id) is None:
+            if was_member and self._configuration.member(member_id) is None:
                 return log.configuration_index
             _require_member(self._configuration, member_id)
             await self._check_electable(self._configuration.voters - {member_id})
-            return await self._change(self._configuration.without(member_id))
+            return await self._commit_configuration(self._configuration.without(member_id))
 
     async def raise_epoch(self, min_epoch: int) -> None:
         """Raise the cluster's epoch to ``min_epoch``, if it is lower."""
         async with self._lock:
             await self._check_preconditions(0)
             if self._configuration.epoch < min_epoch:
-                await self._change(replace(self._configuration, epoch=min_epoch))
+                await self._commit_configuration(replace(self._configuration, epoch=min_epoch))
 
     async def check_can_leave(self) -> None:
         """Raise `CommandRefused` unless the other voters could elect a leader without this one.
@@ -273,11 +273,11 @@ class MembershipChanges:
         member = self._node.member
         cutoff = self._node.clock.now().mono - member.settings.timings.election_s_min
         ids = (server.id for server in self._configuration.members)
-        heard = (one for one in ids if (member.replication.replied_at(one) or cutoff - 1) >= cutoff)
-        return frozenset({member.id, *heard})
+        peers = (i for i in ids if (member.replication.replied_at(i) or cutoff - 1) >= cutoff)
+        return frozenset({member.id, *peers})
 
-    async def _change(self, new: RaftConfiguration) -> int:
-        result = await await_outcome(self._node, lambda: self._node.propose_configuration(new))
+    async def _commit_configuration(self, config: RaftConfiguration) -> int:
+        result = await await_outcome(self._node, lambda: self._node.propose_configuration(config))
         if result is None or result.outcome != "applied":
             raise CommandRefused(
                 "Leadership was lost during the membership change, so it may or may not have "
@@ -291,7 +291,7 @@ class MembershipChanges:
 
 
 def _require_member(configuration: RaftConfiguration, member_id: str) -> RaftServer:
-    member = configuration.find(member_id)
+    member = configuration.member(member_id)
     if member is None:
         raise CommandRefused(f"{member_id} is not a member; `dnslbctl members` lists the members.")
     return member
@@ -302,8 +302,8 @@ def _validated_member(
 ) -> RaftServer:
     try:
         return RaftServer(member_id, address, suffrage, incarnation)
-    except InvalidValue as e:
-        raise CommandRefused(f"{e}.") from e
+    except InvalidValue as error:
+        raise CommandRefused(f"{error}.") from error
 
 
 # -------------------------------------------------------------------------- async operations
@@ -314,7 +314,7 @@ OPERATION_TTL_S = 3600.0
 
 @dataclass(eq=False)
 class _Operation:
-    what: str
+    name: str
     started_at: float
     done_event: trio.Event = field(default_factory=trio.Event)
     outcome: ClusterReply | CommandRefused | None = None
@@ -378,7 +378,7 @@ class AsyncOperations:
             )
         await operation.done_event.wait()
         if operation.outcome is None:
-            raise CommandRefused(f"{operation.what} was interrupted; check whether it took effect")
+            raise CommandRefused(f"{operation.name} was interrupted; check whether it took effect")
         if isinstance(operation.outcome, CommandRefused):
             raise operation.outcome
         return operation.outcome
@@ -388,12 +388,12 @@ class AsyncOperations:
 
         Raises `CommandRefused` if it is unknown or still running.
         """
-        one = self._operations_by_token.get(token)
-        if one is None:
+        op = self._operations_by_token.get(token)
+        if op is None:
             raise CommandRefused(f"unknown operation token {token[:40]!r}")
-        if not one.done_event.is_set():
+        if not op.done_event.is_set():
             raise CommandRefused(
-                f"{one.what} is still running; wait for it first with `dnslbctl raft await {token}`"
+                f"{op.name} is still running; wait for it first with `dnslbctl raft await {token}`"
             )
         del self._operations_by_token[token]
 
@@ -406,7 +406,7 @@ class AsyncOperations:
 
 # -------------------------------------------------------------------------- raftadmin commands
 
-ARGUMENTS: Mapping[str, int] = {
+ARG_COUNTS: Mapping[str, int] = {
     **dict.fromkeys(("add_nonvoter", "add_voter"), 3),
     **dict.fromkeys(("apply_log", "demote_voter", "remove_server"), 2),
     "leadership_transfer_to_server": 2,
@@ -428,9 +428,9 @@ QUERY_COMMANDS = frozenset(("applied_index", "get_configuration", "last_index", 
 """Commands that only read this member's local state."""
 OPAQUE_BYTES_MAX = 64 * 1024
 NEW_LEADER_WAIT_S = 5.0
-SHUTDOWN_AFTER_S = 0.2
+SHUTDOWN_DELAY_S = 0.2
 """The delay before shutting down, so that the response still reaches the caller."""
-_STATES: Mapping[Role, str] = {"leader": "LEADER", "candidate": "CANDIDATE"}
+_STATE_BY_ROLE: Mapping[Role, str] = {"leader": "LEADER", "candidate": "CANDIDATE"}
 _encode = msgspec.msgpack.Encoder().encode
 
 
@@ -444,53 +444,53 @@ class RaftCommands:
     node: RaftNode
     elector: RaftElector
     membership: MembershipChanges
-    forwarding: LeaderForwarding
+    forwarding: RequestForwarder
     removals: RemovalNotices
     record_event: EventRecorder
-    stop: Callable[[], None]
+    stop_daemon: Callable[[], None]
     """Asks the daemon to shut down."""
     operations: AsyncOperations = field(default_factory=AsyncOperations, init=False)
     _is_stopping: bool = field(default=False, init=False)
 
     def __post_init__(self) -> None:
-        self._changes: Mapping[str, Callable[[ClusterCommand], Awaitable[ClusterReply]]] = {
-            "add_nonvoter": self._add,
-            "add_voter": self._add,
-            "apply_log": self._append,
-            "barrier": self._append,
+        self._write_handlers: Mapping[str, Callable[[ClusterCommand], Awaitable[ClusterReply]]] = {
+            "add_nonvoter": self._add_member,
+            "add_voter": self._add_member,
+            "apply_log": self._append_opaque_entry,
+            "barrier": self._append_opaque_entry,
             "demote_voter": self._remove_or_demote,
-            "leadership_transfer": self._transfer,
-            "leadership_transfer_to_server": self._transfer,
+            "leadership_transfer": self._transfer_leadership,
+            "leadership_transfer_to_server": self._transfer_leadership,
             "remove_server": self._remove_or_demote,
         }
-        self._queries: Mapping[str, Callable[[], ClusterReply]] = {
+        self._query_handlers: Mapping[str, Callable[[], ClusterReply]] = {
             "applied_index": lambda: _index_reply(self.node.member.applied_index),
-            "get_configuration": self._configuration,
-            "last_contact": self._last_contact,
+            "get_configuration": self._query_configuration,
+            "last_contact": self._query_last_contact,
             "last_index": lambda: _index_reply(self.node.member.log.last),
-            "snapshot": self._snapshot,
-            "state": self._state,
-            "stats": self._stats,
+            "snapshot": self._take_snapshot,
+            "state": self._query_state,
+            "stats": self._query_stats,
         }
 
     async def execute(self, command: ClusterCommand) -> ClusterReply:
         """Execute a command locally, or forward it to the leader. Raises `CommandRefused`."""
         await trio.lowlevel.checkpoint()
-        self._check(command)
+        self._validate_command(command)
         if command.name in LEADER_COMMANDS:
             return await self._route_to_leader(command)
         if command.name == "leader":
-            return await self._leader()
+            return await self._query_leader()
         if command.name == "shutdown":
             return await self._shutdown(command)
-        return self._queries[command.name]()
+        return self._query_handlers[command.name]()
 
-    def _check(self, command: ClusterCommand) -> None:
+    def _validate_command(self, command: ClusterCommand) -> None:
         name, argument_count = command.name, len(command.arguments)
-        if name not in ARGUMENTS:
+        if name not in ARG_COUNTS:
             raise CommandRefused(f"unknown raft command {name[:40]!r}")
-        if argument_count != ARGUMENTS[name]:
-            raise CommandRefused(f"{name} takes {ARGUMENTS[name]} arguments, not {argument_count}")
+        if argument_count != ARG_COUNTS[name]:
+            raise CommandRefused(f"{name} takes {ARG_COUNTS[name]} arguments, not {argument_count}")
         if command.background and name not in MUTATING_COMMANDS:
             raise CommandRefused(
                 f"{name} does not support --async, which applies only to commands that change "
@@ -506,7 +506,7 @@ class RaftCommands:
 
     async def execute_as_leader(self, command: ClusterCommand) -> ClusterReply:
         """Execute a leader-only command on this member."""
-        self._check(command)
+        self._validate_command(command)
         operations = self.operations
         if command.name == "verify_leader":
             return await self._verify_leader()
@@ -515,7 +515,7 @@ class RaftCommands:
         if command.name == "forget":
             operations.forget(command.arguments[0])
             return OK_REPLY
-        handler = self._changes[command.name]
+        handler = self._write_handlers[command.name]
 
         async def run_command() -> ClusterReply:
             try:
@@ -535,7 +535,7 @@ class RaftCommands:
 
     # ---------------------------------------------------------------------------- changes
 
-    async def _add(self, command: ClusterCommand) -> ClusterReply:
+    async def _add_member(self, command: ClusterCommand) -> ClusterReply:
         member_id, address, previous_index_text = command.arguments
         suffrage: Suffrage = "voter" if command.name == "add_voter" else "nonvoter"
         old_index = self.node.member.log.configuration_index
@@ -576,7 +576,7 @@ class RaftCommands:
                 await self.node.wait_event()
         return await self.forwarding.forward_raft_command(successor, command)
 
-    async def _append(self, command: ClusterCommand) -> ClusterReply:
+    async def _append_opaque_entry(self, command: ClusterCommand) -> ClusterReply:
         data = b""
         if command.name == "apply_log":
             data = _encode([argument.encode() for argument in command.arguments])
@@ -590,7 +590,7 @@ class RaftCommands:
             )
         return _index_reply(result.index)
 
-    async def _transfer(self, command: ClusterCommand) -> ClusterReply:
+    async def _transfer_leadership(self, command: ClusterCommand) -> ClusterReply:
         member, target = self.node.member, None
         if command.arguments:
             target, address = command.arguments
@@ -610,7 +610,7 @@ class RaftCommands:
         return self._leader_reply(successor, term)
 
     def _leader_reply(self, leader: str, term: int) -> ClusterReply:
-        server = self.node.member.configuration.find(leader)
+        server = self.node.member.configuration.member(leader)
         address = server.address if server is not None else ""
         lines = (f'id: "{leader}"', f'address: "{address}"', f"term: {term}")
         return ClusterReply(lines, {"id": leader, "address": address, "term": term})
@@ -620,8 +620,8 @@ class RaftCommands:
         self._is_stopping = True
 
         async def stop() -> ClusterReply:
-            await trio.sleep(SHUTDOWN_AFTER_S)
-            self.stop()
+            await trio.sleep(SHUTDOWN_DELAY_S)
+            self.stop_daemon()
             return OK_REPLY
 
         self.operations.begin("shutdown", stop)
@@ -629,9 +629,9 @@ class RaftCommands:
 
     # ------------------------------------------------------------------------- queries
 
-    async def _leader(self) -> ClusterReply:
+    async def _query_leader(self) -> ClusterReply:
         leader = await self.forwarding.find_leader()
-        server = self.node.member.configuration.find(leader)
+        server = self.node.member.configuration.member(leader)
         if server is None:
             raise NoLeader(f"the leader is {leader}, but this member does not know its address yet")
         lines = (f'id: "{server.id}"', f'address: "{server.address}"')
@@ -648,7 +648,7 @@ class RaftCommands:
             )
         return OK_REPLY
 
-    def _configuration(self) -> ClusterReply:
+    def _query_configuration(self) -> ClusterReply:
         member = self.node.member
         lines, servers = [], []
         for server in member.configuration.members:
@@ -678,43 +678,43 @@ class RaftCommands:
         contact_at = contact_times[len(voters) // 2]
         return None if contact_at == float("-inf") else now - contact_at
 
-    def _last_contact(self) -> ClusterReply:
+    def _query_last_contact(self) -> ClusterReply:
         age_s = self._contact_age_s()
         if age_s is None:
             raise CommandRefused("no contact with a leader since this member started")
         unix_nanos = int((self.node.clock.now().wall - age_s) * 1e9)
         return ClusterReply((f"unix_nano: {unix_nanos}",), {"unix_nano": unix_nanos})
 
-    def _snapshot(self) -> ClusterReply:
-        self.node.snapshot()
+    def _take_snapshot(self) -> ClusterReply:
+        self.node.take_snapshot()
         return OK_REPLY
 
-    def _state(self) -> ClusterReply:
-        state = _STATES.get(self.node.member.role, "FOLLOWER")
+    def _query_state(self) -> ClusterReply:
+        state = _STATE_BY_ROLE.get(self.node.member.role, "FOLLOWER")
         state = "SHUTDOWN" if self._is_stopping else state
         return ClusterReply((f"state: {state}",), {"state": state})
 
-    def _stats(self) -> ClusterReply:
+    def _query_stats(self) -> ClusterReply:
         member, age_s = self.node.member, self._contact_age_s()
         log, configuration = member.log, member.configuration
-        contact = "never" if age_s is None else f"{max(age_s, 0.0) * 1000:.3f}ms"
+        last_contact_text = "never" if age_s is None else f"{max(age_s, 0.0) * 1000:.3f}ms"
         servers = ", ".join(
             f"{{{peer.suffrage} {peer.id} {peer.address}}}" for peer in configuration.members
         )
-        values: dict[str, object] = {
-            "state": _STATES.get(member.role, "FOLLOWER").capitalize(),
+        stats: dict[str, object] = {
+            "state": _STATE_BY_ROLE.get(member.role, "FOLLOWER").capitalize(),
             "term": member.term,
             "last_log_index": log.last,
             "commit_index": member.commit,
             "applied_index": member.applied_index,
             "last_snapshot_index": log.snapshot.index if log.snapshot else 0,
             "num_peers": len(configuration.voters - {member.id}),
-            "last_contact": contact,
+            "last_contact": last_contact_text,
             "latest_configuration": f"[{servers}]",
             "fsm_pending": member.commit - member.applied_index,
             "protocol_version": member.settings.command_version,
         }
-        return ClusterReply(tuple(f"{key}: {value}" for key, value in values.items()), values)
+        return ClusterReply(tuple(f"{key}: {value}" for key, value in stats.items()), stats)
 
 
 OK_REPLY = ClusterReply(("ok",), {"ok": True})

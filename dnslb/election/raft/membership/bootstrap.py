@@ -16,7 +16,7 @@ from contextlib import suppress
 import trio
 
 from dnslb.election.raft import alert_text
-from dnslb.election.raft.consensus.lease import TIMING_PROFILES, promise_s
+from dnslb.election.raft.consensus.lease import TIMING_PROFILES, promise_duration_s
 from dnslb.election.raft.consensus.log import BOOTSTRAP_EPOCH, RaftConfiguration, RaftServer
 from dnslb.election.raft.membership.admin import MembershipChanges
 from dnslb.election.raft.membership.join_version_check import may_join
@@ -37,7 +37,7 @@ OTHER_CLUSTER_GRACE_S = 5.0
 
 Usually that is the bootstrap member, which is about to add this one.
 """
-OLD_LEASE_WAIT_S = max(promise_s(profile.lease_s) for profile in TIMING_PROFILES.values())
+OLD_LEASE_WAIT_S = max(promise_duration_s(profile.lease_s) for profile in TIMING_PROFILES.values())
 """How long a newly bootstrapped cluster waits before it may write DNS.
 
 A host that lost its state directory may have acknowledged a leader's lease in an earlier cluster.
@@ -48,7 +48,7 @@ That lease has certainly expired once the host has been a voter in the new clust
 class ClusterBootstrap:
     """One initial member's part in bootstrapping the cluster.
 
-    ``first_members`` maps each initial member's id to its address, and is empty without
+    ``initial_addrs`` maps each initial member's id to its address, and is empty without
     ``-raft-first-members``. ``may_bootstrap`` is False if this member must not bootstrap, because
     it may be an existing member under a new name.
     """
@@ -57,17 +57,17 @@ class ClusterBootstrap:
         self,
         node: RaftNode,
         membership: MembershipChanges,
-        first_members: Mapping[str, str],
+        initial_addrs: Mapping[str, str],
         *,
         may_bootstrap: bool,
     ) -> None:
         self._node = node
         self._membership = membership
         local_id = node.member.id
-        self._peer_addresses = {peer: at for peer, at in first_members.items() if peer != local_id}
-        self.is_planned = local_id in first_members
-        self._is_bootstrap_member = may_bootstrap and local_id == min(first_members, default=None)
-        self._address = first_members.get(local_id, "")
+        self._peer_addresses = {id_: addr for id_, addr in initial_addrs.items() if id_ != local_id}
+        self.is_initial_member = local_id in initial_addrs
+        self._is_bootstrap_member = may_bootstrap and local_id == min(initial_addrs, default=None)
+        self._address = initial_addrs.get(local_id, "")
         self._failures: dict[str, ConnectionFailure] = {}
         self._peers_with_cluster_id: dict[str, tuple[float, str]] = {}
         self._peer_hellos: dict[str, Hello] = {}
@@ -75,10 +75,10 @@ class ClusterBootstrap:
     async def run(self) -> None:
         """Take part in the bootstrap, and return once the cluster is allowed to write."""
         member = self._node.member
-        while self.is_planned and not member.configuration.cluster_id:
+        while self.is_initial_member and not member.configuration.cluster_id:
             await self._probe_all()
             if self._is_bootstrap_member and len(self._peer_hellos) == len(self._peer_addresses):
-                self._node.bootstrap(self._first_configuration())
+                self._node.bootstrap(self._initial_configuration())
             await trio.sleep(PROBE_INTERVAL_S)
         while not member.is_bootstrapped:
             if member.is_ready:
@@ -112,7 +112,7 @@ class ClusterBootstrap:
         else:
             self._peer_hellos[peer] = hello
 
-    def _first_configuration(self) -> RaftConfiguration:
+    def _initial_configuration(self) -> RaftConfiguration:
         incarnation = self._node.member.log.incarnation
         local_server = RaftServer(self._node.member.id, self._address, "voter", incarnation)
         peer_servers = (
@@ -131,8 +131,8 @@ class ClusterBootstrap:
         if not self._nonvoters():
             await trio.sleep(OLD_LEASE_WAIT_S)
             with suppress(CommandRefused):
-                wall = self._node.clock.now().wall
-                await self._membership.raise_epoch(next_epoch(wall, BOOTSTRAP_EPOCH))
+                now_wall = self._node.clock.now().wall
+                await self._membership.raise_epoch(next_epoch(now_wall, BOOTSTRAP_EPOCH))
 
     def _nonvoters(self) -> tuple[RaftServer, ...]:
         members = self._node.member.configuration.members
@@ -144,9 +144,9 @@ class ClusterBootstrap:
         """Return an alert about what the bootstrap is waiting for, or None."""
         member = self._node.member
         if member.configuration.cluster_id:
-            names = [nonvoter.id for nonvoter in self._nonvoters()]
+            ids = [nonvoter.id for nonvoter in self._nonvoters()]
             is_incomplete = member.configuration.epoch == BOOTSTRAP_EPOCH
-            return alert_text.bootstrap_incomplete_alert(names) if is_incomplete and names else None
+            return alert_text.bootstrap_incomplete_alert(ids) if is_incomplete and ids else None
         if self._peers_with_cluster_id:
             peer = min(self._peers_with_cluster_id)
             since_mono, cluster_id = self._peers_with_cluster_id[peer]
@@ -157,5 +157,5 @@ class ClusterBootstrap:
             return None
         failures = sorted(self._failures.items())
         causes = summarize_failures(self._failures, self._peer_addresses)
-        step = next((failure.step for _, failure in failures if failure.step), "")
-        return alert_text.bootstrap_unreachable_alert(member.id, self._failures, causes, step)
+        next_step = next((failure.step for _, failure in failures if failure.step), "")
+        return alert_text.bootstrap_unreachable_alert(member.id, self._failures, causes, next_step)

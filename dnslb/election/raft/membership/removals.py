@@ -35,11 +35,11 @@ class RemovalNotices:
         self._send = send
         self._own_removal: tuple[float, str] | None = None
 
-    def announce(self, member_id: str, operator: str, index: int) -> None:
+    def announce(self, member_id: str, operator: str, log_index: int) -> None:
         """Notify all peers that this leader removed a member on behalf of ``operator``."""
-        self._record_removal(MemberRemovedMessage(member_id, operator[:300], index, 0.0))
+        self._record_removal(MemberRemovedMessage(member_id, operator[:300], log_index, 0.0))
         for peer in self._node.transport.peers:
-            self._send(peer, MemberRemovedMessage(member_id, operator[:300], index, 0.0))
+            self._send(peer, MemberRemovedMessage(member_id, operator[:300], log_index, 0.0))
 
     def receive(self, removal: MemberRemovedMessage) -> None:
         description = self._record_removal(removal)
@@ -65,11 +65,11 @@ class RemovalNotices:
             self._node.removed_members[own_id] = "(as reported by the leader)"
         self._mark_self_removed(old_message)
 
-    def _mark_self_removed(self, sentence: str) -> None:
+    def _mark_self_removed(self, message: str) -> None:
         is_first_notice = self.own_removal_message is None
-        self._own_removal = (self._node.clock.now().mono, sentence)
+        self._own_removal = (self._node.clock.now().mono, message)
         if is_first_notice:
-            self._record_event("membership", sentence)
+            self._record_event("membership", message)
 
     @property
     def own_removal_message(self) -> str | None:
@@ -80,8 +80,8 @@ class RemovalNotices:
         member = self._node.member
         if self._own_removal is None:
             return None
-        heard_at = member.elections.last_contact_at
-        if member.role == "leader" or (heard_at is not None and heard_at > self._own_removal[0]):
+        last_seen = member.elections.last_contact_at
+        if member.role == "leader" or (last_seen is not None and last_seen > self._own_removal[0]):
             self._own_removal = None
             self._node.removed_members.pop(member.id, None)
             return None

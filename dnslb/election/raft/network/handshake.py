@@ -58,7 +58,7 @@ The leading zero distinguishes it from HTTP and TLS, and the last byte is the pr
 """
 
 HELLO_BYTES_MAX = 2048
-SENTENCE_LENGTH_MAX = 500
+REASON_LENGTH_MAX = 500
 _LENGTH_PREFIX = struct.Struct(">I")
 
 _Id = Annotated[str, Meta(pattern=r"\A[A-Za-z0-9._-]{1,128}\Z")]
@@ -84,7 +84,7 @@ class HandshakeRefusal(
 ):
     """The response to a `Hello` that is rejected, with the reason."""
 
-    sentence: Annotated[str, Meta(max_length=SENTENCE_LENGTH_MAX)]
+    sentence: Annotated[str, Meta(max_length=REASON_LENGTH_MAX)]
     removed: bool = False
     """Whether the sender is the leader of the cluster from which the receiver was removed."""
 
@@ -113,7 +113,7 @@ class CloneCheckResult(Struct, frozen=True, array_like=True, tag="verdict"):
     """Whether the sender's state directory contains the run id that the receiver last accepted from
     that member. If not, the directory is an outdated copy.
     """
-    objection: Annotated[str, Meta(max_length=SENTENCE_LENGTH_MAX)] = ""
+    objection: Annotated[str, Meta(max_length=REASON_LENGTH_MAX)] = ""
     """Why the sender considers the receiver a clone, or "" if it accepts the receiver."""
     passing: bool = False
     """Whether the objection is temporary: another process is connecting under the same name."""
@@ -133,7 +133,7 @@ def encode_frame(data: bytes) -> bytes:
     return _LENGTH_PREFIX.pack(len(data)) + data
 
 
-def greeting_frame(greeting: Greeting | RunCheck) -> bytes:
+def encode_greeting_frame(greeting: Greeting | RunCheck) -> bytes:
     return encode_frame(_encode(greeting))
 
 
@@ -198,43 +198,43 @@ class ConnectionFailure:
         return f"{self.sentence.removesuffix('.')}; {self.step}." if self.step else self.sentence
 
     @classmethod
-    def refusal(
+    def from_refusal(
         cls,
         text: str,
         address: str = ADDRESS_PLACEHOLDER,
-        event: str = "",
+        event_text: str = "",
         *,
-        removed: bool = False,
+        is_removed: bool = False,
     ) -> Self:
         """Build a connection failure from the text that `refusal_reason` returned.
 
         ``address`` replaces the address placeholder in the text's advice to the operator.
-        ``event`` says which connection was rejected.
+        ``event_text`` says which connection was rejected.
         """
-        kind, reason, step = legacy_text.parse_refusal(text)
-        step = OTHER_CLUSTER_STEP if kind == "other-cluster" else step
-        step = step.replace(ADDRESS_PLACEHOLDER, address)
-        sentence = f"{event} because {reason}." if event else f"{reason}."
-        return cls(sentence, is_removed=removed, step=step, kind=kind, reason=reason)
+        kind, reason, next_step = legacy_text.parse_refusal(text)
+        next_step = OTHER_CLUSTER_STEP if kind == "other-cluster" else next_step
+        next_step = next_step.replace(ADDRESS_PLACEHOLDER, address)
+        message = f"{event_text} because {reason}." if event_text else f"{reason}."
+        return cls(message, is_removed=is_removed, step=next_step, kind=kind, reason=reason)
 
 
 def summarize_failures(
-    failures: Mapping[str, ConnectionFailure], addresses: Mapping[str, str]
+    failures: Mapping[str, ConnectionFailure], address_by_peer: Mapping[str, str]
 ) -> list[str]:
     """Return one clause for each distinct reason why peers are not connected.
 
     Both mappings are keyed by member id.
     """
-    groups: dict[str, list[str]] = {}
+    peers_by_reason: dict[str, list[str]] = {}
     for peer, failure in sorted(failures.items()):
-        groups.setdefault(failure.reason or failure.sentence, []).append(peer)
+        peers_by_reason.setdefault(failure.reason or failure.sentence, []).append(peer)
     clauses = []
-    for peers in groups.values():
+    for peers in peers_by_reason.values():
         failure = failures[peers[0]]
         if not failure.reason:
             clauses.append(failure.sentence.removesuffix("."))
         elif not failure.responded:
-            peer_list = join_words([f"{peer} at {addresses[peer]}" for peer in peers])
+            peer_list = join_words([f"{peer} at {address_by_peer[peer]}" for peer in peers])
             clauses.append(f"{peer_list} cannot be reached ({failure.reason})")
         elif failure.kind == "tls":
             clauses.append(f"TLS to {join_words(peers)} failed ({failure.reason})")
@@ -261,7 +261,7 @@ class LocalIdentity:
     """The cluster id, or "" if this member has not joined a cluster yet."""
     command_version: int
     configuration: RaftConfiguration
-    leads: bool = False
+    is_leader: bool = False
     """Whether this member is the leader.
 
     Only the leader can tell that a peer was removed, because a follower's cluster configuration may
@@ -276,11 +276,11 @@ class LocalIdentity:
 
 def refusal_reason(identity: LocalIdentity, hello: Hello) -> str | None:
     """Return why a peer's `Hello` is rejected, as a `legacy_text.refusal`, or None to accept it."""
-    refusal = _refusal(identity, hello)
+    refusal = _refusal_and_advice(identity, hello)
     return None if refusal is None else legacy_text.refusal(*refusal)
 
 
-def _refusal(local: LocalIdentity, hello: Hello) -> tuple[str, str] | None:
+def _refusal_and_advice(local: LocalIdentity, hello: Hello) -> tuple[str, str] | None:
     """Return why a peer's connection must be refused and what the operator should do, or None to
     accept.
 
@@ -297,33 +297,33 @@ def _refusal(local: LocalIdentity, hello: Hello) -> tuple[str, str] | None:
     if hello.id == local.id:
         return f"two instances have the id {local.id}", "give one of them a different --instance-id"
     if local.cluster_id and hello.cluster_id and local.cluster_id != hello.cluster_id:
-        theirs, ours = (f"{one.id} belongs to cluster {one.cluster_id}" for one in (hello, local))
-        return f"{theirs}, but {ours}", legacy_text.OTHER_CLUSTER_STEP
-    member = local.configuration.find(hello.id)
+        peer_msg, my_msg = (f"{m.id} belongs to cluster {m.cluster_id}" for m in (hello, local))
+        return f"{peer_msg}, but {my_msg}", legacy_text.OTHER_CLUSTER_STEP
+    member = local.configuration.member(hello.id)
     if member is not None and member.incarnation != hello.incarnation:
         commands = replace_member_commands(hello.id, hello.id, member.address)
         return (
             f"{hello.id} lost its state directory, or another instance is using its id",
             f"if its state is lost, run {commands}",
         )
-    add = add_voter_command(hello.id)
+    add_cmd = add_voter_command(hello.id)
     if is_removed(local, hello):
         return (
             f"{hello.id} {describe_removal(local, hello.id)}",
-            f"stop {hello.id} and move its state directory away, or add it again with {add}",
+            f"stop {hello.id} and move its state directory away, or add it again with {add_cmd}",
         )
-    if member is None and local.cluster_id and (local.leads or not hello.cluster_id):
+    if member is None and local.cluster_id and (local.is_leader or not hello.cluster_id):
         return (
             f"{hello.id} is not a member of this cluster",
-            f"stop {hello.id}, or add it with {add}",
+            f"stop {hello.id}, or add it with {add_cmd}",
         )
     return None
 
 
 def describe_removal(identity: LocalIdentity, member_id: str) -> str:
     """Return what is known about the removal of a member, as a phrase that follows its id."""
-    details = identity.removed_members.get(member_id)
-    return f"was removed from this cluster {details}" if details else "is no longer a member"
+    note = identity.removed_members.get(member_id)
+    return f"was removed from this cluster {note}" if note else "is no longer a member"
 
 
 def _wrong_member_step(local: LocalIdentity, hello: Hello) -> str:
@@ -336,11 +336,13 @@ def _wrong_member_step(local: LocalIdentity, hello: Hello) -> str:
 
 def is_removed(identity: LocalIdentity, hello: Hello) -> bool:
     """Return whether the peer was removed from the cluster that this member leads."""
-    ours = identity.leads and bool(identity.cluster_id) and hello.cluster_id == identity.cluster_id
-    return ours and identity.configuration.find(hello.id) is None
+    ours = (
+        identity.is_leader and bool(identity.cluster_id) and hello.cluster_id == identity.cluster_id
+    )
+    return ours and identity.configuration.member(hello.id) is None
 
 
-READ_BYTES = 256 * 1024
+READ_CHUNK_BYTES = 256 * 1024
 BROKEN_STREAM_ERRORS = (OSError, trio.BrokenResourceError, trio.ClosedResourceError)
 HANDSHAKE_ERRORS = (*BROKEN_STREAM_ERRORS, InvalidValue)
 """The exceptions raised when the other end is gone or does not speak the Raft protocol."""
@@ -351,7 +353,7 @@ async def read_some(stream: trio.abc.Stream) -> bytes | bytearray:
 
     Raises `trio.BrokenResourceError` at end of stream, since the protocol has no orderly close.
     """
-    data = await stream.receive_some(READ_BYTES)
+    data = await stream.receive_some(READ_CHUNK_BYTES)
     if not data:
         raise trio.BrokenResourceError("the peer closed the connection")
     return data
@@ -430,7 +432,7 @@ class CloneDetector:
         self._waits_for_unresponsive = True
         # Each peer's objection to this process; None if it accepted us or is unreachable.
         self._peer_objections: dict[str, str | None] = {}
-        self._name_conflicts = 0
+        self._name_conflict_count = 0
         self._change_event = trio.Event()
         self._handshakes: Counter[tuple[str, str]] = Counter()
         self._cloned_run_ids: deque[str] = deque(maxlen=CLONES_MAX)
@@ -442,12 +444,12 @@ class CloneDetector:
         `ADMISSION_TIMEOUT_S` after each report that another process uses this member's id.
         """
         while True:
-            conflicts = self._name_conflicts
+            conflict_count = self._name_conflict_count
             await trio.sleep(ADMISSION_TIMEOUT_S)
-            if conflicts == self._name_conflicts:
+            if conflict_count == self._name_conflict_count:
                 self._waits_for_unresponsive = False
                 self.wake()
-            while conflicts == self._name_conflicts:
+            while conflict_count == self._name_conflict_count:
                 await self._change_event.wait()
 
     # ---------------------------------------------------------------- agreement of the others
@@ -474,7 +476,7 @@ class CloneDetector:
         self.wake()
 
     def _record_response(self, peer: str, objection: str | None) -> None:
-        if self._directory.identity().configuration.find(peer) is None:
+        if self._directory.identity().configuration.member(peer) is None:
             return
         self._peer_objections[peer] = objection
         self.wake()
@@ -492,7 +494,7 @@ class CloneDetector:
         ``peer`` reported the conflict. Neither process participates until one of them is accepted
         by all voters at the same time.
         """
-        self._name_conflicts += 1
+        self._name_conflict_count += 1
         if self._peer_objections.get(peer) is None:
             self._peer_objections.pop(peer, None)
         self._waits_for_unresponsive = True
@@ -500,8 +502,8 @@ class CloneDetector:
 
     async def _wait_admission(self) -> bool:
         """Wait until this process may participate; return False if a peer objects."""
-        conflicts = self._name_conflicts
-        while self.objection is None and conflicts == self._name_conflicts:
+        conflict_count = self._name_conflict_count
+        while self.objection is None and conflict_count == self._name_conflict_count:
             if not self._waits_for_unresponsive or self._have_all_responded():
                 return True
             await self._change_event.wait()
@@ -544,20 +546,20 @@ class CloneDetector:
         directory = self._directory
         own_message = directory.introduction(peer)
         peer_message = await _exchange(stream, reader, own_message)
-        with self._claim_name(peer, peer_message.run) as is_alone:
+        with self._claim_name(peer, peer_message.run) as is_sole_claim:
             has_run = not peer_message.accepted or directory.has_run(peer_message.accepted)
-            result = CloneCheckResult(has_run)
-            if not is_alone or directory.introduction(peer).accepted != own_message.accepted:
+            own_result = CloneCheckResult(has_run)
+            if not is_sole_claim or directory.introduction(peer).accepted != own_message.accepted:
                 reason = "another process is starting with the same id"
-                result = CloneCheckResult(has_run, reason, passing=True)
+                own_result = CloneCheckResult(has_run, reason, passing=True)
             elif await self._is_connected_elsewhere(peer, peer_message.run):
                 reason = f"the original {peer} is still connected and responding"
-                result = CloneCheckResult(has_run, reason)
-            reply = await _exchange(stream, reader, result)
-            if not reply.has_run or result.objection:
+                own_result = CloneCheckResult(has_run, reason)
+            reply = await _exchange(stream, reader, own_result)
+            if not reply.has_run or own_result.objection:
                 # The peer is a clone, so ignore its opinion on whether this process is a clone.
                 self.mark_unreachable(peer)
-                self._report_clone(peer, peer_message, result, reply)
+                self._report_clone(peer, peer_message, own_result, reply)
                 return None
             if not has_run:
                 local_id = directory.identity().id
@@ -573,16 +575,16 @@ class CloneDetector:
             return await self._complete_handshake(stream, reader, peer, peer_message.run)
 
     async def _complete_handshake(
-        self, stream: trio.abc.Stream, reader: FrameReader, peer: str, run: str
+        self, stream: trio.abc.Stream, reader: FrameReader, peer: str, run_id: str
     ) -> str | None:
-        has_begun = False
+        is_complete = False
         try:
             if await self._wait_admission():
                 await _exchange(stream, reader, HandshakeComplete())
-                has_begun = True
-            return run if has_begun else None
+                is_complete = True
+            return run_id if is_complete else None
         finally:
-            if not has_begun:
+            if not is_complete:
                 # The handshake did not complete, so forget that the peer accepted this process. Its
                 # acceptance was valid only for this connection, and it may accept another process
                 # with our id next.
@@ -596,22 +598,22 @@ class CloneDetector:
             reason = f"its state directory is an outdated copy, made before {peer} last started"
         elif result.passing:
             return
-        sentence = f"rejected a clone of {peer} running at {message.address}: {reason}"
-        self._directory.refused(peer, ConnectionFailure(sentence, is_clone=True))
+        error_text = f"rejected a clone of {peer} running at {message.address}: {reason}"
+        self._directory.refused(peer, ConnectionFailure(error_text, is_clone=True))
 
     @contextmanager
-    def _claim_name(self, peer: str, run: str) -> Iterator[bool]:
+    def _claim_name(self, peer: str, peer_run: str) -> Iterator[bool]:
         """Register a handshake in progress with ``peer``.
 
         Yields False if another process is in a handshake under the same member id, and True
         otherwise.
         """
-        is_alone = not any(one == peer and run_id != run for one, run_id in self._handshakes)
-        self._handshakes[peer, run] += 1
+        is_alone = not any(name == peer and run_id != peer_run for name, run_id in self._handshakes)
+        self._handshakes[peer, peer_run] += 1
         try:
             yield is_alone
         finally:
-            self._handshakes[peer, run] -= 1
+            self._handshakes[peer, peer_run] -= 1
             self._handshakes += Counter()
 
     async def _is_connected_elsewhere(self, peer: str, run: str) -> bool:
@@ -621,18 +623,18 @@ class CloneDetector:
         The process that is already connected as ``peer`` must prove that it is still running, by
         sending a new run id within `CHALLENGE_TIMEOUT_S`.
         """
-        known = self._accepted_run(peer)
-        if run in self._cloned_run_ids or known in ("", run) or not self._streams.challenge(peer):
+        old_run = self._accepted_run_id(peer)
+        if run in self._cloned_run_ids or old_run in ("", run) or not self._streams.challenge(peer):
             return run in self._cloned_run_ids
         with trio.move_on_after(CHALLENGE_TIMEOUT_S):
-            while self._accepted_run(peer) == known and self._streams.is_connected(peer):
+            while self._accepted_run_id(peer) == old_run and self._streams.is_connected(peer):
                 await self._change_event.wait()
-        if self._accepted_run(peer) == known:
+        if self._accepted_run_id(peer) == old_run:
             return False
         self._cloned_run_ids.append(run)
         return True
 
-    def _accepted_run(self, peer: str) -> str:
+    def _accepted_run_id(self, peer: str) -> str:
         """Return the last run id that this member accepted from ``peer``."""
         return self._directory.introduction(peer).accepted
 
@@ -644,7 +646,7 @@ class CloneDetector:
         A clone runs on a copy of a member's state directory. Errors from ``stream`` propagate.
         """
         peer = hello.id
-        member = self._directory.identity().configuration.find(peer)
+        member = self._directory.identity().configuration.member(peer)
         if member is None or member.incarnation != hello.incarnation:
             return False
         if not self._both_support_run_ids(hello):
@@ -666,7 +668,7 @@ class CloneDetector:
 
 async def _exchange(stream: trio.abc.Stream, reader: FrameReader, message: Check) -> Check:
     """Send one handshake message, and return the peer's message of the same type."""
-    await stream.send_all(greeting_frame(message))
+    await stream.send_all(encode_greeting_frame(message))
     reply = decode(_run_checks, await read_frame(stream, reader), "invalid Raft handshake message")
     if not isinstance(reply, type(message)):
         raise InvalidValue(f"expected {type(message).__name__}, received {type(reply).__name__}")

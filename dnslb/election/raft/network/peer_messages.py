@@ -28,7 +28,7 @@ connection when it receives an unknown message.
 ALERT_FACTS_FEATURE = "alert-facts"
 """The feature name that a member announces if it understands `LeaderAlertsWithFacts`."""
 Name = Annotated[str, Meta(max_length=300)]
-Sentence = Annotated[str, Meta(max_length=4000)]
+MessageText = Annotated[str, Meta(max_length=4000)]
 MonitorId = Annotated[str, Meta(max_length=64)]
 Age = Annotated[float, Meta(ge=0)]
 
@@ -65,7 +65,7 @@ class RelayedReport(_PeerMessage, frozen=True, tag="report"):
     None if the agent sent no timestamp.
     """
     complete: bool
-    messages: Annotated[dict[int, Sentence], Meta(max_length=REPORT_MESSAGES_MAX)]
+    messages: Annotated[dict[int, MessageText], Meta(max_length=REPORT_MESSAGES_MAX)]
 
 
 class RaftCommandRequest(_PeerMessage, frozen=True, tag="ask-raft"):
@@ -98,8 +98,8 @@ class Alert(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
     kind: Name
     subject: Name
     age_s: Age
-    sentence: Sentence
-    next: Sentence
+    sentence: MessageText
+    next: MessageText
 
 
 class LeaderAlerts(_PeerMessage, frozen=True, tag="needs"):
@@ -111,11 +111,11 @@ class LeaderAlerts(_PeerMessage, frozen=True, tag="needs"):
 class SharedFacts(Struct, frozen=True, omit_defaults=True):
     """The wire form of an alert's `AlertFacts`. Later releases may add fields."""
 
-    held: Annotated[tuple[Sentence, ...], Meta(max_length=1000)] = ()
-    name: Sentence = ""
-    names: Annotated[tuple[Sentence, ...], Meta(max_length=1000)] = ()
-    server: Sentence = ""
-    command: Sentence = ""
+    held: Annotated[tuple[MessageText, ...], Meta(max_length=1000)] = ()
+    name: MessageText = ""
+    names: Annotated[tuple[MessageText, ...], Meta(max_length=1000)] = ()
+    server: MessageText = ""
+    command: MessageText = ""
 
 
 class LeaderAlertsWithFacts(_PeerMessage, frozen=True, tag="alerts"):
@@ -172,7 +172,7 @@ class LeaderReply(_PeerMessage, frozen=True, tag="answered"):
     raft: ClusterReply | None = None
     command: CommandReply | None = None
     read: bytes | None = None
-    refusal: Sentence | None = None
+    refusal: MessageText | None = None
     leaderless: bool = False
     """Whether the request was rejected because its receiver is not the leader."""
 
@@ -192,23 +192,23 @@ PeerMessage = (
 )
 
 to_bytes = msgspec.msgpack.Encoder().encode
-_messages = msgspec.msgpack.Decoder(PeerMessage)
+_message_decoder = msgspec.msgpack.Decoder(PeerMessage)
 
 
 def from_bytes(data: bytes) -> PeerMessage:
     """Decode and validate a peer message. Raises `InvalidValue` if it is malformed."""
-    message: PeerMessage = decode(_messages, data, "invalid peer message")
-    ages: tuple[float, ...] = ()
+    message: PeerMessage = decode(_message_decoder, data, "invalid peer message")
+    ages_s: tuple[float, ...] = ()
     if isinstance(message, RelayedReport):
-        ages = (message.age_s, message.told_age_s or 0.0)
+        ages_s = (message.age_s, message.told_age_s or 0.0)
     elif isinstance(message, LeaderAlerts):
-        ages = tuple(alert.age_s for alert in message.rows)
+        ages_s = tuple(alert.age_s for alert in message.rows)
     elif isinstance(message, LeaderAlertsWithFacts):
-        ages = tuple(alert.age_s for alert, _ in message.rows)
+        ages_s = tuple(alert.age_s for alert, _ in message.rows)
     elif isinstance(message, MemberRemovedMessage):
-        ages = (message.age_s,)
+        ages_s = (message.age_s,)
     elif isinstance(message, ClusterProgressMessage):
-        ages = tuple(progress.age_s or 0.0 for progress in message.rows)
-    if not all(map(math.isfinite, ages)):
+        ages_s = tuple(progress.age_s or 0.0 for progress in message.rows)
+    if not all(map(math.isfinite, ages_s)):
         raise InvalidValue("invalid peer message: an age is not a finite number of seconds")
     return message

@@ -39,7 +39,7 @@ from dnslb.election.raft.network.handshake import (
     HANDSHAKE_ERRORS,
     HELLO_BYTES_MAX,
     MAGIC,
-    SENTENCE_LENGTH_MAX,
+    REASON_LENGTH_MAX,
     CloneDetector,
     ConnectionFailure,
     FrameReader,
@@ -50,7 +50,7 @@ from dnslb.election.raft.network.handshake import (
     RunHistory,
     describe_removal,
     encode_frame,
-    greeting_frame,
+    encode_greeting_frame,
     greeting_from_bytes,
     is_removed,
     read_frame,
@@ -61,7 +61,7 @@ from dnslb.errors import InvalidValue
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import mono_s
 from dnslb.net.dial_errors import describe_connect_error
-from dnslb.net.listeners import ConnectionSlots, read_peer, split_address
+from dnslb.net.listeners import ConnectionSlots, read_peer_identity, split_address
 from dnslb.net.tls import describe_handshake_error, is_hang_up
 
 GREETING_TIMEOUT_S = 2.0
@@ -129,17 +129,17 @@ def accept_any_peer(_: trio.abc.Stream, __: str) -> str | None:
 class _PeerStream:
     """The active connection to one peer, with its send queue and the peer's run id."""
 
-    def __init__(self, stream: trio.abc.Stream, run: str) -> None:
+    def __init__(self, stream: trio.abc.Stream, run_id: str) -> None:
         self.stream = stream
-        self.run = run
+        self.run = run_id
         self.is_writing = False
-        self.scope = trio.CancelScope()
+        self.cancel_scope = trio.CancelScope()
         self.closed = trio.Event()
         self.queue: deque[bytes] = deque()
         self.queued_bytes = 0
         self.data_queued = trio.Event()
 
-    def put(self, data: bytes) -> None:
+    def send_frame(self, data: bytes) -> None:
         if isinstance(self.stream, DirectStream) and not (self.is_writing or self.closed.is_set()):
             # Nothing is ahead of this frame, so do not wake the writer unless the socket is full.
             data = data[self.stream.send_nowait(data) :]
@@ -155,9 +155,9 @@ class _PeerStream:
 
     def mark_closed(self) -> None:
         self.closed.set()
-        self.scope.cancel()
+        self.cancel_scope.cancel()
 
-    async def write(self) -> None:
+    async def write_loop(self) -> None:
         """Send the queued frames until the connection breaks."""
         with suppress(*BROKEN_STREAM_ERRORS):
             while True:
@@ -205,19 +205,19 @@ class Transport:
             task_status.started()
             await trio.sleep_forever()
 
-    def set_peers(self, addresses: dict[str, str]) -> None:
+    def set_peers(self, address_by_peer: dict[str, str]) -> None:
         """Set the peers to stay connected to, as addresses by id. `run` must have started."""
         assert self._nursery is not None
         for peer, (address, scope) in list(self._dial_tasks.items()):
-            if addresses.get(peer) != address:
+            if address_by_peer.get(peer) != address:
                 del self._dial_tasks[peer]
-                if peer in addresses or peer not in self._streams:
+                if peer in address_by_peer or peer not in self._streams:
                     scope.cancel()
                 else:
                     scope.deadline = mono_s() + LINGER_S
-                if peer not in addresses:
+                if peer not in address_by_peer:
                     self.clone_detector.forget_result(peer)
-        for peer, address in addresses.items():
+        for peer, address in address_by_peer.items():
             if peer not in self._dial_tasks:
                 scope = trio.CancelScope()
                 self._dial_tasks[peer] = (address, scope)
@@ -227,7 +227,7 @@ class Transport:
         """Queue a message, or drop it if the peer is not connected or its queue is full."""
         connection = self._streams.get(peer)
         if connection is not None:
-            connection.put(encode_frame(to_bytes(message)))
+            connection.send_frame(encode_frame(to_bytes(message)))
 
     @property
     def peers(self) -> frozenset[str]:
@@ -284,20 +284,20 @@ class Transport:
             return False
         stream, reader, hello = handshake_result
         refusal = refusal_reason(self._handler.identity(), hello)
-        run = None
+        run_id = None
         try:
             if refusal is None:
-                run = await self.clone_detector.check_peer(stream, reader, hello)
+                run_id = await self.clone_detector.check_peer(stream, reader, hello)
             else:
                 self.clone_detector.mark_unreachable(peer)
                 event = f"closed the connection to {peer}"
-                self._handler.refused(peer, ConnectionFailure.refusal(refusal, address, event))
+                self._handler.refused(peer, ConnectionFailure.from_refusal(refusal, address, event))
         finally:
-            if run is None:
+            if run_id is None:
                 await _close(stream)
-        if run is None:
+        if run_id is None:
             return False
-        await self._serve_stream(stream, reader, hello, run)
+        await self._serve_stream(stream, reader, hello, run_id)
         return True
 
     async def _connect_and_greet(
@@ -313,12 +313,12 @@ class Transport:
             with trio.move_on_after(GREETING_TIMEOUT_S):
                 stream = await self._dial(address)
                 hello = self._handler.identity().hello(peer, purpose)
-                await stream.send_all(MAGIC + greeting_frame(hello))
+                await stream.send_all(MAGIC + encode_greeting_frame(hello))
                 greeting = await _read_greeting(stream, reader)
                 if isinstance(greeting, HandshakeRefusal):
-                    event = f"the connection to {peer_label} failed"
-                    return ConnectionFailure.refusal(
-                        greeting.sentence, address, event, removed=greeting.removed
+                    event_text = f"the connection to {peer_label} failed"
+                    return ConnectionFailure.from_refusal(
+                        greeting.sentence, address, event_text, is_removed=greeting.removed
                     )
                 if greeting.id != peer:
                     mismatch = f"the member at {address} is {greeting.id}, not {peer}."
@@ -331,11 +331,11 @@ class Transport:
                     )
                 keep_open = True
                 return stream, reader, greeting
-        except BROKEN_STREAM_ERRORS as e:
-            failure = _broken_connection(e, peer, address, stream)
-        except ValueError as e:
+        except BROKEN_STREAM_ERRORS as error:
+            failure = _diagnose_connection_error(error, peer, address, stream)
+        except ValueError as error:
             failure = ConnectionFailure(
-                f"{peer_label} does not speak dnslb's Raft protocol ({e})",
+                f"{peer_label} does not speak dnslb's Raft protocol ({error})",
                 step=f"check what is listening at {address}",
             )
         finally:
@@ -358,8 +358,8 @@ class Transport:
                 if await self.clone_detector.is_clone(stream, reader, hello):
                     message = f"the process at {address} is a clone of {peer}, not the real member"
                     raise ProbeFailed(ConnectionFailure(message, step="stop that process"))
-        except (OSError, trio.TooSlowError, trio.BrokenResourceError, InvalidValue) as e:
-            raise ProbeFailed(timeout_failure) from e
+        except (OSError, trio.TooSlowError, trio.BrokenResourceError, InvalidValue) as error:
+            raise ProbeFailed(timeout_failure) from error
         finally:
             await _close(stream)
         return hello
@@ -374,24 +374,24 @@ class Transport:
         set_tcp_options(stream)
         reader = FrameReader(HELLO_BYTES_MAX)
         hello: Hello | None = None
-        run: str | None = None
+        run_id: str | None = None
         try:
-            with self._handshake_slots.occupy(read_peer(stream).owner):
+            with self._handshake_slots.occupy(read_peer_identity(stream).owner_key):
                 with trio.move_on_after(GREETING_TIMEOUT_S):
                     hello = await self._respond_to_greeting(stream, reader, prefix)
                 if hello is not None and hello.purpose == "probe":
                     await self.clone_detector.respond_to_probe(stream, reader, hello)
                 elif hello is not None:
-                    run = await self.clone_detector.check_peer(stream, reader, hello)
+                    run_id = await self.clone_detector.check_peer(stream, reader, hello)
         except HANDSHAKE_ERRORS:
             # A failed incoming handshake is not logged, because anyone who can connect could flood
             # the log.
-            run = None
+            run_id = None
         finally:
-            if run is None:
+            if run_id is None:
                 await _close(stream)
-        if hello is not None and run is not None:
-            await self._serve_stream(stream, reader, hello, run)
+        if hello is not None and run_id is not None:
+            await self._serve_stream(stream, reader, hello, run_id)
 
     async def _respond_to_greeting(
         self, stream: trio.abc.Stream, reader: FrameReader, prefix: bytes
@@ -414,23 +414,23 @@ class Transport:
         if verify_error is not None:
             refusal = legacy_text.refusal(verify_error, issue_certificate_step(hello.id))
         if refusal is not None:
-            event = f"rejected a connection from {hello.id}"
-            failure = ConnectionFailure.refusal(refusal, event=event)
+            event_text = f"rejected a connection from {hello.id}"
+            failure = ConnectionFailure.from_refusal(refusal, event_text=event_text)
             was_removed = verify_error is None and is_removed(identity, hello)
             if was_removed and hello.to == identity.id:
-                sentence = f"{event}, which {describe_removal(identity, hello.id)}."
-                failure = replace(failure, sentence=sentence)
+                message = f"{event_text}, which {describe_removal(identity, hello.id)}."
+                failure = replace(failure, sentence=message)
             self._handler.refused(hello.id, failure)
-            reply = HandshakeRefusal(refusal[:SENTENCE_LENGTH_MAX], was_removed)
-            await stream.send_all(greeting_frame(reply))
+            reply = HandshakeRefusal(refusal[:REASON_LENGTH_MAX], was_removed)
+            await stream.send_all(encode_greeting_frame(reply))
             return None
-        await stream.send_all(greeting_frame(identity.hello(hello.id)))
+        await stream.send_all(encode_greeting_frame(identity.hello(hello.id)))
         return hello
 
     # ----------------------------------------------------------------------------- streaming
 
     async def _serve_stream(
-        self, stream: trio.abc.Stream, reader: FrameReader, hello: Hello, run: str
+        self, stream: trio.abc.Stream, reader: FrameReader, hello: Hello, run_id: str
     ) -> None:
         own_cluster_id = self._handler.identity().cluster_id
         if own_cluster_id and hello.cluster_id not in ("", own_cluster_id):
@@ -438,7 +438,7 @@ class Transport:
             await _close(stream)
             return
         stream = with_direct_io(stream)
-        peer, connection = hello.id, _PeerStream(stream, run)
+        peer, connection = hello.id, _PeerStream(stream, run_id)
         old_connection = self._streams.pop(peer, None)
         if old_connection is not None:
             old_connection.mark_closed()
@@ -447,10 +447,10 @@ class Transport:
         self._limit_unknown_peers()
         reader.bytes_max = MESSAGE_BYTES_MAX
         try:
-            self._handler.connected(peer, hello, run)
-            with connection.scope:
+            self._handler.connected(peer, hello, run_id)
+            with connection.cancel_scope:
                 async with trio.open_nursery() as nursery:
-                    nursery.start_soon(connection.write)
+                    nursery.start_soon(connection.write_loop)
                     await self._read_messages(connection, stream, reader, peer)
                     nursery.cancel_scope.cancel()
         finally:
@@ -464,7 +464,7 @@ class Transport:
     def _limit_unknown_peers(self) -> None:
         """Close the oldest connections from non-members, since each can buffer a whole message."""
         configuration = self._handler.identity().configuration
-        unknown_peers = [peer for peer in self._streams if configuration.find(peer) is None]
+        unknown_peers = [peer for peer in self._streams if configuration.member(peer) is None]
         for peer in unknown_peers[:-UNKNOWN_PEERS_MAX]:
             self._streams[peer].mark_closed()
 
@@ -474,16 +474,16 @@ class Transport:
         """Deliver messages to the handler until the connection ends or is replaced."""
         try:
             while not connection.closed.is_set():
-                for data in reader.frames():
-                    message = from_bytes(data)
+                for frame in reader.frames():
+                    message = from_bytes(frame)
                     if connection.closed.is_set():
                         return
                     self._handler.receive(peer, message)
                 reader.feed(await read_some(stream))
         except BROKEN_STREAM_ERRORS:
             return
-        except InvalidValue as e:
-            failure = ConnectionFailure(f"{peer} violated the Raft protocol: {e}")
+        except InvalidValue as error:
+            failure = ConnectionFailure(f"{peer} violated the Raft protocol: {error}")
             self._handler.refused(peer, failure)
 
 
@@ -491,25 +491,25 @@ async def _read_greeting(stream: trio.abc.Stream, reader: FrameReader) -> Greeti
     return greeting_from_bytes(await read_frame(stream, reader))
 
 
-def _broken_connection(
+def _diagnose_connection_error(
     cause: Exception, peer: str, address: str, stream: trio.abc.Stream | None
 ) -> ConnectionFailure:
     """Explain why a connection broke before the greeting; ``stream`` is None if dialling failed."""
-    peer_label, step, reason = f"{peer} at {address}", "", _describe_connection_error(cause)
+    peer_label, advice, reason = f"{peer} at {address}", "", _describe_connection_error(cause)
     error = cause if isinstance(cause, ssl.SSLError) else cause.__cause__
     if isinstance(error, ssl.SSLError) and (stream or not is_hang_up(error)):
-        is_plain = error.reason == "WRONG_VERSION_NUMBER"
-        step = enable_peer_tls_step(peer, address) if is_plain else check_certificates_step(peer)
-        sentence = f"the TLS connection to {peer_label} failed ({reason})."
-        return ConnectionFailure(sentence, step=step, kind="tls", reason=reason)
+        lacks_tls = error.reason == "WRONG_VERSION_NUMBER"
+        advice = enable_peer_tls_step(peer, address) if lacks_tls else check_certificates_step(peer)
+        message = f"the TLS connection to {peer_label} failed ({reason})."
+        return ConnectionFailure(message, step=advice, kind="tls", reason=reason)
     if stream and not isinstance(stream, trio.SSLStream):
-        step = enable_local_tls_step(peer)
+        advice = enable_local_tls_step(peer)
     elif stream is None and isinstance(cause, trio.BrokenResourceError):
-        step = enable_peer_tls_step(peer, address)
+        advice = enable_peer_tls_step(peer, address)
         reason = "it closed the connection during the TLS handshake"
-    sentence = f"{peer_label} cannot be reached ({reason})."
+    message = f"{peer_label} cannot be reached ({reason})."
     return ConnectionFailure(
-        sentence, responded=False, step=step, kind="tls" if step else "other", reason=reason
+        message, responded=False, step=advice, kind="tls" if advice else "other", reason=reason
     )
 
 

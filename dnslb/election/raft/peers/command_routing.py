@@ -16,12 +16,12 @@ import trio
 from dnslb.election.interfaces import ExecuteCommand
 from dnslb.election.raft.elector import RaftElector
 from dnslb.election.raft.node import RaftNode
-from dnslb.election.raft.peers.forwarding import LEADER_S_MAX, LeaderForwarding
+from dnslb.election.raft.peers.forwarding import LEADER_S_MAX, RequestForwarder
 from dnslb.election.raft.peers.peer_queries import REVISION
 from dnslb.election.raft.storage.state_machine import ReplicatedStateMachine
 from dnslb.errors import CommandInDoubt, CommandRefused, InvalidValue, NoLeader, NotLeader
 from dnslb.model.applied_commands import AppliedCommands
-from dnslb.model.command_stamp import Stamp, earliest
+from dnslb.model.command_stamp import Stamp, earliest_stamp
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.net.clock import mono_s
 
@@ -38,16 +38,16 @@ class CommandRouter:
     """Stamps and runs operator commands on the leader, which may be this member."""
 
     node: RaftNode
-    machine: ReplicatedStateMachine
+    state_machine: ReplicatedStateMachine
     elector: RaftElector
-    forwarding: LeaderForwarding
+    forwarder: RequestForwarder
     run_locally: ExecuteCommand
     """Runs a command in this process."""
     _applied_commands: AppliedCommands = field(default_factory=AppliedCommands, init=False)
 
     def after_event(self) -> None:
         """Record the commands that this member has just applied."""
-        self._applied_commands.record(self.machine.state.operator, self.node.clock.now().boot)
+        self._applied_commands.record(self.state_machine.state.operator, self.node.clock.now().boot)
 
     async def stamp(self, age_s: float, timeout_s: float) -> Stamp | None:
         """Implements `dnslb.ports.Operations.stamp`."""
@@ -55,19 +55,19 @@ class CommandRouter:
         with trio.move_on_after(timeout_s):
             while len(stamps) < _STAMP_ATTEMPTS_MAX and self._is_in_cluster:
                 with suppress(NoLeader, NotLeader):
-                    leader, sent_mono = await self.forwarding.find_leader(), mono_s()
-                    stamps.append(await self._stamp_from(leader, sent_mono - issued_mono))
+                    leader_id, sent_mono = await self.forwarder.find_leader(), mono_s()
+                    stamps.append(await self._stamp_from(leader_id, sent_mono - issued_mono))
                     if mono_s() - sent_mono < _STAMP_RTT_S_MAX:
                         break
                 await trio.sleep(RETRY_S)
-        return earliest(stamps[0], stamps[-1]) if stamps else None
+        return earliest_stamp(stamps[0], stamps[-1]) if stamps else None
 
     async def _stamp_from(self, leader: str, age_s: float) -> Stamp | None:
         """Return the leader's stamp, or None if it makes none. Raises `NoLeader` or `NotLeader`."""
         if leader == self.node.member.id:
             return await self._local_stamp(age_s)
         try:
-            text = await self.forwarding.forward_query(leader, STAMP_PATH, {"age_s": repr(age_s)})
+            text = await self.forwarder.forward_query(leader, STAMP_PATH, {"age_s": repr(age_s)})
             return Stamp.from_text(text.decode())
         except (NoLeader, NotLeader):
             raise
@@ -86,33 +86,31 @@ class CommandRouter:
     async def _local_stamp(self, age_s: float) -> Stamp:
         if (lease := self.elector.stable_lease) is None:
             raise self._no_lease_error()
-        revision = self.machine.state.operator.revision
+        revision = self.state_machine.state.operator.revision
         stamp = Stamp.make(revision, lease.token, self.node.clock.now().boot - age_s)
         if self._applied_commands.backdate(stamp) == stamp:
             return stamp
         # The former leader applied each command before acknowledging it, and so before this member.
-        return self._applied_commands.backdate(stamp, await self._revision_of_peers(age_s))
+        return self._applied_commands.backdate(stamp, await self._highest_peer_revision(age_s))
 
-    async def _revision_of_peers(self, age_s: float) -> int:
+    async def _highest_peer_revision(self, age_s: float) -> int:
         """Return the highest revision that a promptly responding member had ``age_s`` ago."""
         revisions, parameters = [0], {"age_s": repr(age_s)}
 
-        async def query(peer: str) -> None:
+        async def query_revision(peer: str) -> None:
             with suppress(CommandRefused, ValueError):  # Older releases reject the query.
-                revisions.append(
-                    int(await self.forwarding.query_member(peer, REVISION, parameters))
-                )
+                revisions.append(int(await self.forwarder.query_member(peer, REVISION, parameters)))
 
         with trio.move_on_after(_STAMP_RTT_S_MAX):
             async with trio.open_nursery() as nursery:
                 for peer in sorted(self.node.transport.peers):
-                    nursery.start_soon(query, peer)
+                    nursery.start_soon(query_revision, peer)
         return max(revisions)
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
         """Run a command on the leader, retrying for ``timeout_s``. Raises `CommandRefused`."""
         began_mono, in_doubt_error = mono_s(), None
-        failure: CommandRefused
+        last_error: CommandRefused
         while True:
             remaining_s = max(timeout_s - int(mono_s() - began_mono), min(timeout_s, 1.0))
             try:
@@ -120,30 +118,30 @@ class CommandRouter:
             except CommandInDoubt as error:
                 if error is in_doubt_error or not command.id:
                     raise
-                failure = in_doubt_error = error
+                last_error = in_doubt_error = error
             except (NoLeader, NotLeader) as error:
                 # An older leader also reports an interrupted wait this way.
                 if command.wait and command.stamp is None:
                     raise
-                failure = in_doubt_error or error
+                last_error = in_doubt_error or error
             except CommandRefused as error:
                 if in_doubt_error is None:
                     raise
                 raise CommandInDoubt(f"{in_doubt_error}. The retry was refused: {error}") from error
             if mono_s() - began_mono >= timeout_s or not self._is_in_cluster:
-                raise failure
+                raise last_error
             await trio.sleep(RETRY_S)
 
     async def _send_once(
-        self, command: Command, timeout_s: float, doubt: CommandInDoubt | None
+        self, command: Command, timeout_s: float, error: CommandInDoubt | None
     ) -> CommandReply:
-        """Send the command once. ``doubt`` is set if an earlier attempt may have been applied."""
-        leader = await self.forwarding.find_leader(min(timeout_s + RETRY_S, LEADER_S_MAX))
-        if doubt is not None and (command.stamp is None or not await self._stamp_from(leader, 0.0)):
-            raise doubt
+        """Send the command once. ``error`` is set if an earlier attempt may have been applied."""
+        leader = await self.forwarder.find_leader(min(timeout_s + RETRY_S, LEADER_S_MAX))
+        if error is not None and (command.stamp is None or not await self._stamp_from(leader, 0.0)):
+            raise error
         if leader == self.node.member.id:
             return await self.execute_locally(command, timeout_s)
-        reply = await self.forwarding.forward_operator_command(leader, command, timeout_s)
+        reply = await self.forwarder.forward_operator_command(leader, command, timeout_s)
         if command.wait and reply.ok and not reply.waited:
             explanation = (
                 f"the leader {leader} accepted the command, but runs an older dnslb version "
@@ -155,14 +153,14 @@ class CommandRouter:
     async def execute_locally(self, command: Command, timeout_s: float) -> CommandReply:
         """Run a command on this leader. Raises `NoLeader` if a leader change may be in the way."""
         elector = self.elector
-        await elector.wait_lease()
+        await elector.wait_for_lease()
         if elector.stable_lease is None:
             raise self._no_lease_error()
-        interruptions = elector.interruptions
+        interruptions = elector.interruption_count
         try:
             return await self.run_locally(command, timeout_s)
         except CommandRefused as error:
-            if isinstance(error, CommandInDoubt) or elector.interruptions == interruptions:
+            if isinstance(error, CommandInDoubt) or elector.interruption_count == interruptions:
                 raise
             raise self._no_lease_error() from error
 

@@ -71,17 +71,17 @@ class LeaderCommands(Protocol):
 class _PendingRequest:
     """A forwarded request that is waiting for its response."""
 
-    leader: str
+    recipient_id: str
     is_read_only: bool
     """Whether the request is read-only, so that a lost response is harmless."""
     is_local_query: bool = False
     """Whether the request asks for the peer's own data. If so, the peer need not be the leader."""
-    event: trio.Event = field(default_factory=trio.Event)
+    done_event: trio.Event = field(default_factory=trio.Event)
     reply: LeaderReply | None = None
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
 
 
-class LeaderForwarding:
+class RequestForwarder:
     """Sends requests to the leader or other members, and serves the requests that they send.
 
     ``leader`` executes the incoming requests.
@@ -89,7 +89,7 @@ class LeaderForwarding:
 
     def __init__(self, node: RaftNode, leader: LeaderCommands, record_event: EventRecorder) -> None:
         self._node = node
-        self._leader = leader
+        self._leader_commands = leader
         self._record_event = record_event
         self._oversized_types: set[type[PeerMessage]] = set()
         self._ticket_counter = count(1)
@@ -119,9 +119,9 @@ class LeaderForwarding:
                 if member.leader is not None and member.leader != member.id:
                     return member.leader
                 await self._node.wait_event()
-        if (words := self._node.removed_members.get(member.id)) is not None:
+        if (removal_note := self._node.removed_members.get(member.id)) is not None:
             raise NoLeader(
-                f"{member.id} was removed from its cluster {words}; run this command on a "
+                f"{member.id} was removed from its cluster {removal_note}; run this command on a "
                 "current member"
             )
         raise NoLeader(
@@ -130,25 +130,25 @@ class LeaderForwarding:
 
     # ------------------------------------------------------------------------------- requests
 
-    async def forward_raft_command(self, leader: str, command: ClusterCommand) -> ClusterReply:
+    async def forward_raft_command(self, leader_id: str, command: ClusterCommand) -> ClusterReply:
         """Forward a Raft admin command to the leader, and return its reply.
 
         Raises `CommandRefused`; the subclass `NotLeader` carries the address to contact instead.
         """
-        reply = await self._request(leader, lambda t: RaftCommandRequest(t, command), RAFT_S_MAX)
-        return _require_reply(leader, reply.raft)
+        reply = await self._request(leader_id, lambda t: RaftCommandRequest(t, command), RAFT_S_MAX)
+        return _require_reply(leader_id, reply.raft)
 
     async def forward_operator_command(
-        self, leader: str, command: Command, timeout_s: float
+        self, leader_id: str, command: Command, timeout_s: float
     ) -> CommandReply:
         """Forward an operator command to the leader.
 
         Raises the same errors as `forward_raft_command`.
         """
         reply = await self._request(
-            leader, lambda t: OperatorCommandRequest(t, command, timeout_s), timeout_s + MARGIN_S
+            leader_id, lambda t: OperatorCommandRequest(t, command, timeout_s), timeout_s + MARGIN_S
         )
-        return _require_reply(leader, reply.command)
+        return _require_reply(leader_id, reply.command)
 
     async def forward_query(self, leader: str, path: str, parameters: Mapping[str, str]) -> bytes:
         """Forward a control API query to the leader, and return the response body."""
@@ -164,15 +164,15 @@ class LeaderForwarding:
 
     async def query_members(self, path: str, parameters: Mapping[str, str]) -> MemberResponses:
         """Send a query to every other member, and collect each one's own response or error."""
-        found = MemberResponses({}, {})
+        resp = MemberResponses({}, {})
 
         async def query_peer(peer: str) -> None:
             try:
-                found.answers[peer] = await self.query_member(peer, path, {**parameters, HERE: "1"})
+                resp.answers[peer] = await self.query_member(peer, path, {**parameters, HERE: "1"})
             # The peer timed out, its response was too large, or its release does not know the
             # query.
             except CommandRefused as refusal:
-                found.errors[peer] = str(refusal)
+                resp.errors[peer] = str(refusal)
 
         member, connected_peers = self._node.member, self._node.transport.peers
         async with trio.open_nursery() as nursery:
@@ -180,8 +180,8 @@ class LeaderForwarding:
                 if server.id in connected_peers:
                     nursery.start_soon(query_peer, server.id)
                 elif server.id != member.id:
-                    found.errors[server.id] = f"not connected to {member.id}"
-        return found
+                    resp.errors[server.id] = f"not connected to {member.id}"
+        return resp
 
     async def _query(self, peer: str, path: str, parameters: Mapping[str, str]) -> bytes | None:
         reply = await self._request(
@@ -190,37 +190,37 @@ class LeaderForwarding:
         return reply.read
 
     async def _request(
-        self, leader: str, build_request: Callable[[int], LeaderRequest], timeout_s: float
+        self, peer: str, build_request: Callable[[int], LeaderRequest], timeout_s: float
     ) -> LeaderReply:
-        if leader not in self._node.transport.peers:
-            leader_server = self._node.member.configuration.find(leader)
+        if peer not in self._node.transport.peers:
+            leader_server = self._node.member.configuration.member(peer)
             if leader_server is None:
                 raise NoLeader(
-                    f"the leader is {leader}, but this member does not know its address yet"
+                    f"the leader is {peer}, but this member does not know its address yet"
                 )
-            raise NotLeader(leader, leader_server.address)
+            raise NotLeader(peer, leader_server.address)
         ticket = next(self._ticket_counter)
         message = build_request(ticket)
         is_read_only, is_local = isinstance(message, ReadRequest), _is_local_query(message)
-        request = self._pending_requests[ticket] = _PendingRequest(leader, is_read_only, is_local)
+        request = self._pending_requests[ticket] = _PendingRequest(peer, is_read_only, is_local)
         request.scope.deadline = mono_s() + timeout_s
         try:
-            self.send(leader, message)
+            self.send(peer, message)
             with request.scope:
-                await request.event.wait()
+                await request.done_event.wait()
         finally:
             del self._pending_requests[ticket]
             if request.reply is None and isinstance(message, OperatorCommandRequest):
-                self.notify(leader, CANCEL_PATH, {"ticket": str(ticket)})
+                self.notify(peer, CANCEL_PATH, {"ticket": str(ticket)})
         reply = request.reply
         if reply is None and request.is_local_query:
             raise CommandRefused(f"no response within {timeout_s:g} s, or the connection was lost")
         if reply is None and request.is_read_only:
-            raise NoLeader(f"no response from {leader}, the last known leader")
+            raise NoLeader(f"no response from {peer}, the last known leader")
         if reply is None:
             may_repeat = isinstance(message, OperatorCommandRequest) and message.command.wait
             raise (WaitInterrupted if may_repeat else CommandInDoubt)(
-                f"no response from {leader}, the last known leader: the command may or may not "
+                f"no response from {peer}, the last known leader: the command may or may not "
                 "have been applied; check before you retry"
             )
         if reply.refusal is not None:
@@ -237,14 +237,14 @@ class LeaderForwarding:
         An oversized message, which its own limits should prevent, is dropped and logged once per
         message type.
         """
-        data = peer_messages.to_bytes(message)
-        if len(data) <= PEER_PAYLOAD_BYTES_MAX:
-            self._node.transport.send(peer, PeerPayload(data))
+        body = peer_messages.to_bytes(message)
+        if len(body) <= PEER_PAYLOAD_BYTES_MAX:
+            self._node.transport.send(peer, PeerPayload(body))
         elif type(message) not in self._oversized_types:
             self._oversized_types.add(type(message))
             tag = message.__struct_config__.tag
             text = (
-                f"dropped a message of type {tag} to another member: {len(data)} bytes exceeds the "
+                f"dropped a message of type {tag} to another member: {len(body)} bytes exceeds the "
                 f"limit of {PEER_PAYLOAD_BYTES_MAX}"
             )
             self._record_event("notice", text)
@@ -255,9 +255,9 @@ class LeaderForwarding:
         match message:
             case LeaderReply():
                 request = self._pending_requests.get(message.ticket)
-                if request is not None and request.leader == peer:
+                if request is not None and request.recipient_id == peer:
                     request.reply = request.reply or message
-                    request.event.set()
+                    request.done_event.set()
             case ReadRequest() if message.path == CANCEL_PATH:
                 self._cancel_commands(peer, message.parameters.get("ticket", ""))
             case RaftCommandRequest() | OperatorCommandRequest() | ReadRequest():
@@ -265,9 +265,9 @@ class LeaderForwarding:
                     busy_message = f"{IN_FLIGHT_MAX} commands are already in progress; try again"
                     self.send(peer, LeaderReply(message.ticket, refusal=busy_message))
                     return
-                scope = trio.CancelScope()
-                self._inbound_requests[scope] = peer, message
-                self._nursery.start_soon(self._serve, peer, message, scope)
+                cancel_scope = trio.CancelScope()
+                self._inbound_requests[cancel_scope] = peer, message
+                self._nursery.start_soon(self._serve, peer, message, cancel_scope)
 
     async def _serve(self, peer: str, request: LeaderRequest, scope: trio.CancelScope) -> None:
         try:
@@ -278,50 +278,50 @@ class LeaderForwarding:
 
     def _cancel_commands(self, peer: str, ticket: str | None = None) -> None:
         """Stop running the operator command of ``peer`` that has ``ticket``, or all of them."""
-        for scope, (sender, request) in self._inbound_requests.items():
+        for cancel_scope, (sender, request) in self._inbound_requests.items():
             is_selected = sender == peer and ticket in (None, str(request.ticket))
             if is_selected and isinstance(request, OperatorCommandRequest):
-                scope.cancel()
+                cancel_scope.cancel()
 
     async def _handle_request(self, request: LeaderRequest) -> LeaderReply:
         member = self._node.member
         if member.role != "leader" and not _is_local_query(request):
-            sentence = f"{member.id} is no longer the leader; nothing was changed"
-            return LeaderReply(request.ticket, refusal=sentence, leaderless=True)
+            message = f"{member.id} is no longer the leader; nothing was changed"
+            return LeaderReply(request.ticket, refusal=message, leaderless=True)
         try:
             if isinstance(request, RaftCommandRequest):
-                result = await self._leader.execute_as_leader(request.command)
-                return LeaderReply(request.ticket, raft=result)
+                cluster_reply = await self._leader_commands.execute_as_leader(request.command)
+                return LeaderReply(request.ticket, raft=cluster_reply)
             if isinstance(request, ReadRequest):
-                data = await self._leader.read_here(request.path, request.parameters)
-                if len(data) > READ_BYTES_MAX:
+                body = await self._leader_commands.read_here(request.path, request.parameters)
+                if len(body) > READ_BYTES_MAX:
                     raise CommandRefused(
                         "the response is too large to forward between members; run the "
                         f"command directly on {member.id}"
                     )
-                return LeaderReply(request.ticket, read=data)
-            reply = await self._leader.perform_here(request.command, request.timeout_s)
+                return LeaderReply(request.ticket, read=body)
+            reply = await self._leader_commands.perform_here(request.command, request.timeout_s)
             return LeaderReply(request.ticket, command=reply)
         except CommandRefused as refusal:
             lost = isinstance(refusal, NoLeader | NotLeader)
             doubt = CommandReply(False) if isinstance(refusal, CommandInDoubt) else None
             return LeaderReply(request.ticket, command=doubt, refusal=str(refusal), leaderless=lost)
 
-    def disconnected(self, peer: str) -> None:
+    def on_disconnected(self, peer: str) -> None:
         """Fail all requests that wait for a response from ``peer``, and drop its commands."""
         self._cancel_commands(peer)
         for request in self._pending_requests.values():
-            if request.leader == peer:
-                request.event.set()
+            if request.recipient_id == peer:
+                request.done_event.set()
 
     def after_event(self) -> None:
         """Shorten the timeout of requests to a former leader, which may be down or unreachable."""
         leader, now = self._node.member.leader, mono_s()
         for request in self._pending_requests.values():
-            if request.leader == leader or request.is_local_query:
+            if request.recipient_id == leader or request.is_local_query:
                 continue
             if request.is_read_only:
-                request.event.set()
+                request.done_event.set()
             elif leader is not None:
                 request.scope.deadline = min(request.scope.deadline, now + LATE_REPLY_GRACE_S)
 
@@ -329,11 +329,11 @@ class LeaderForwarding:
 Answer = TypeVar("Answer")
 
 
-def _require_reply(leader: str, reply: Answer | None) -> Answer:
+def _require_reply(leader_id: str, reply: Answer | None) -> Answer:
     """Return ``reply``, or raise `CommandRefused` if the reply was of the wrong type (None)."""
     if reply is None:
         raise CommandRefused(
-            f"{leader} sent an unexpected response; it may be running a different dnslb version."
+            f"{leader_id} sent an unexpected response; it may be running a different dnslb version."
         )
     return reply
 

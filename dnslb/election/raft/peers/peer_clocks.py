@@ -19,14 +19,14 @@ OFFSET_S_MAX = 10.0
 
 
 class PeerClocks:
-    """Measures the offset of each peer's wall clock. ``query`` takes ``(peer, path)``."""
+    """Measures the offset of each peer's wall clock. ``query_peer`` takes ``(peer, path)``."""
 
     def __init__(
-        self, local_id: str, clock: Clock, query: Callable[[str, str], Awaitable[bytes]]
+        self, local_id: str, clock: Clock, query_peer: Callable[[str, str], Awaitable[bytes]]
     ) -> None:
         self._local_id = local_id
         self._clock = clock
-        self._query = query
+        self._query_peer = query_peer
         # By peer, the seconds by which its clock is certainly ahead; negative if it is behind.
         self._offsets_s: dict[str, float] = {}
 
@@ -39,12 +39,12 @@ class PeerClocks:
         self._offsets_s = {peer: s for peer, s in self._offsets_s.items() if peer in peers}
         async with trio.open_nursery() as nursery:
             for peer in peers:
-                nursery.start_soon(self._measure, peer)
+                nursery.start_soon(self._measure_offset, peer)
 
-    async def _measure(self, peer: str) -> None:
+    async def _measure_offset(self, peer: str) -> None:
         sent_wall = self._clock.now().wall
         with suppress(CommandRefused, ValueError):
-            peer_wall = float(await self._query(peer, CLOCK))
+            peer_wall = float(await self._query_peer(peer, CLOCK))
             if math.isfinite(peer_wall):
                 # The peer read its clock at some time during the query, however long that took.
                 nearest_wall = min(max(peer_wall, sent_wall), self._clock.now().wall)
@@ -52,12 +52,12 @@ class PeerClocks:
 
     def alerts(self) -> Iterator[tuple[str, AlertText]]:
         """Yield each member whose clock is off, with its alert."""
-        off = {p: s for p, s in sorted(self._offsets_s.items()) if abs(s) > OFFSET_S_MAX}
-        if 1 < len(off) == len(self._offsets_s):
-            peer = min(off)
-            yield self._local_id, _alert(self._local_id, peer, -off[peer])
+        skew_by_peer = {p: s for p, s in sorted(self._offsets_s.items()) if abs(s) > OFFSET_S_MAX}
+        if 1 < len(skew_by_peer) == len(self._offsets_s):
+            peer = min(skew_by_peer)
+            yield self._local_id, _alert(self._local_id, peer, -skew_by_peer[peer])
         else:
-            yield from ((peer, _alert(peer, self._local_id, s)) for peer, s in off.items())
+            yield from ((peer, _alert(peer, self._local_id, s)) for peer, s in skew_by_peer.items())
 
 
 def _alert(member: str, peer: str, ahead_s: float) -> AlertText:

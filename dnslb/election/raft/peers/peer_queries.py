@@ -21,21 +21,21 @@ from dnslb.errors import CommandRefused
 from dnslb.model.views.status import NO_FACTS, AlertFacts, Severity
 from dnslb.ports import Alerts
 
-ALERTS, CONFIGURATION_PATH = "own-alerts", "own-configuration"
+ALERTS_PATH, CONFIGURATION_PATH = "own-alerts", "own-configuration"
 """The `peers.ReadRequest` paths that query a member for its own alerts and its own configuration.
 
 Older releases read these paths as the name of an unknown load balancer, and reject the query.
 """
-PROBE = "own-probe"
+PROBE_PATH = "own-probe"
 """The query path that asks a member to probe the DNS providers; see `successor_probes`."""
-FEATURES = "own-features"
+FEATURES_PATH = "own-features"
 """The path of the query for the optional messages that a member understands."""
 REVISION = "own-revision"
 """The path of the query for the revision of the operator state that a member had some time ago."""
 NAMED_LEADER_PATH = "named-leader"
 """The path of the notice that an operator has named the receiver as the leader of a term."""
 LOCAL_QUERY_PATHS = frozenset(
-    (ALERTS, CONFIGURATION_PATH, PROBE, FEATURES, CLOCK, REVISION, NAMED_LEADER_PATH)
+    (ALERTS_PATH, CONFIGURATION_PATH, PROBE_PATH, FEATURES_PATH, CLOCK, REVISION, NAMED_LEADER_PATH)
 )
 POLL_INTERVAL_S = 5.0
 DIFFERENCES_SHOWN_MAX = 3
@@ -44,7 +44,7 @@ Parts = Mapping[str, Mapping[str, str]]
 """Digests of a configuration's items, by subject and item: for example, of the endpoint 192.0.2.1
 in the load balancer www.example.org.
 """
-Query = Callable[[str, str], Awaitable[bytes]]
+PeerQuery = Callable[[str, str], Awaitable[bytes]]
 """A function that sends a query as ``(peer, path)`` and returns the response, or raises
 `CommandRefused`.
 """
@@ -52,7 +52,7 @@ Query = Callable[[str, str], Awaitable[bytes]]
 _encode = msgspec.msgpack.Encoder().encode
 _alerts = msgspec.msgpack.Decoder(Annotated[tuple[Alert, ...], Meta(max_length=ALERTS_MAX)]).decode
 _decode_features = msgspec.msgpack.Decoder(frozenset[str]).decode
-_parts = msgspec.msgpack.Decoder(dict[str, dict[str, str]]).decode
+_decode_digests = msgspec.msgpack.Decoder(dict[str, dict[str, str]]).decode
 
 
 class OwnAlerts:
@@ -86,28 +86,28 @@ class OwnAlerts:
 class PeerPoller:
     """Polls the other members for their local alerts and for configuration differences."""
 
-    def __init__(self, local_id: str, query: Query) -> None:
+    def __init__(self, local_id: str, query_peer: PeerQuery) -> None:
         self._id = local_id
-        self._query_peer = query
+        self._query_peer = query_peer
         self._differences: dict[tuple[str, str, str], str] = {}
         # The local alerts of each connected member.
-        self.alerts: dict[str, tuple[Alert, ...]] = {}
+        self.alerts_by_peer: dict[str, tuple[Alert, ...]] = {}
         self._features: dict[str, frozenset[str]] = {}
         # Computes the item digests of our own configuration; slow if that is large.
-        self.parts: Callable[[], Parts] = dict
+        self.get_item_digests: Callable[[], Parts] = dict
 
-    def disconnected(self, peer: str) -> None:
-        self.alerts.pop(peer, None)
+    def on_disconnected(self, peer: str) -> None:
+        self.alerts_by_peer.pop(peer, None)
         self._features.pop(peer, None)
 
     def has_feature(self, peer: str, feature: str) -> bool:
         """Return whether the peer has announced this feature since it connected."""
         return feature in self._features.get(peer, ())
 
-    async def poll(self, digests: Mapping[str, str], own_digest: str) -> None:
-        """Query the peers in ``digests``, which maps each one to its configuration digest."""
+    async def poll(self, digests_by_peer: Mapping[str, str], own_digest: str) -> None:
+        """Query the peers in ``digests_by_peer``, which maps each one to its configuration digest."""
         async with trio.open_nursery() as nursery:
-            for peer, peer_digest in digests.items():
+            for peer, peer_digest in digests_by_peer.items():
                 nursery.start_soon(self._poll_peer, peer, peer_digest, own_digest)
                 if peer not in self._features:
                     nursery.start_soon(self._query_features, peer)
@@ -116,30 +116,30 @@ class PeerPoller:
         """Query the local alerts of ``peers`` now, and return the peers that sent them in time."""
         responsive_peers: set[str] = set()
 
-        async def refresh(peer: str) -> None:
+        async def refresh_peer(peer: str) -> None:
             with suppress(CommandRefused, msgspec.MsgspecError), trio.move_on_after(timeout_s):
-                self.alerts[peer] = _alerts(await self._query_peer(peer, ALERTS))
+                self.alerts_by_peer[peer] = _alerts(await self._query_peer(peer, ALERTS_PATH))
                 responsive_peers.add(peer)
 
         async with trio.open_nursery() as nursery:
             for peer in peers:
-                nursery.start_soon(refresh, peer)
+                nursery.start_soon(refresh_peer, peer)
         return responsive_peers
 
     async def _query_features(self, peer: str) -> None:
         # Do not remember a failure, so that the next poll asks again. The cause may be a timeout,
         # rather than an older release that does not know the query.
         with suppress(CommandRefused, msgspec.MsgspecError):
-            self._features[peer] = _decode_features(await self._query_peer(peer, FEATURES))
+            self._features[peer] = _decode_features(await self._query_peer(peer, FEATURES_PATH))
 
     async def _poll_peer(self, peer: str, peer_digest: str, ours: str) -> None:
         # Ignore a rejected query or a malformed response; older releases produce both.
         with suppress(CommandRefused, msgspec.MsgspecError):
-            self.alerts[peer] = _alerts(await self._query_peer(peer, ALERTS))
+            self.alerts_by_peer[peer] = _alerts(await self._query_peer(peer, ALERTS_PATH))
             if peer_digest == ours or (peer, peer_digest, ours) in self._differences:
                 return
-            parts = _parts(await self._query_peer(peer, CONFIGURATION_PATH))
-            own_parts = await trio.to_thread.run_sync(self.parts)
+            parts = _decode_digests(await self._query_peer(peer, CONFIGURATION_PATH))
+            own_parts = await trio.to_thread.run_sync(self.get_item_digests)
             cache = {k: difference for k, difference in self._differences.items() if k[0] != peer}
             self._differences = {
                 **cache,
@@ -152,13 +152,13 @@ class PeerPoller:
 
     async def handle_query(self, path: str, alerts: OwnAlerts) -> bytes:
         """Return the response to another member's query for our alerts or configuration."""
-        if path == ALERTS:
+        if path == ALERTS_PATH:
             await trio.lowlevel.checkpoint()
             return alerts.to_bytes()
-        if path == FEATURES:
+        if path == FEATURES_PATH:
             await trio.lowlevel.checkpoint()
             return _encode([ALERT_FACTS_FEATURE])
-        return _encode(await trio.to_thread.run_sync(self.parts))
+        return _encode(await trio.to_thread.run_sync(self.get_item_digests))
 
 
 def _item_name(subject: str, item: str) -> str:
@@ -170,19 +170,19 @@ def _item_name(subject: str, item: str) -> str:
 
 def _describe_differences(peer_parts: Parts, own_parts: Parts, peer: str, me: str) -> str:
     """Describe configuration differences, such as "only m3 has 192.0.2.77 in www.example.org"."""
-    found = []
+    diffs = []
     for subject in sorted({*peer_parts, *own_parts}):
         peer_items, own_items = peer_parts.get(subject), own_parts.get(subject)
         if peer_items is None or own_items is None:
-            found.append(f"only {me if peer_items is None else peer} has {subject}")
+            diffs.append(f"only {me if peer_items is None else peer} has {subject}")
             continue
         for item in sorted({*peer_items, *own_items}):
             if item not in own_items or item not in peer_items:
-                found.append(f"only {peer if item in peer_items else me} has {item} in {subject}")
+                diffs.append(f"only {peer if item in peer_items else me} has {item} in {subject}")
             elif peer_items[item] != own_items[item]:
-                found.append(f"the settings of {_item_name(subject, item)} differ")
-    if not found:
+                diffs.append(f"the settings of {_item_name(subject, item)} differ")
+    if not diffs:
         return "only the order of their entries differs"
-    excess = len(found) - DIFFERENCES_SHOWN_MAX
+    excess = len(diffs) - DIFFERENCES_SHOWN_MAX
     suffix = "there is 1 more difference" if excess == 1 else f"there are {excess} more differences"
-    return "; ".join([*found[:DIFFERENCES_SHOWN_MAX], *([suffix] if excess > 0 else [])])
+    return "; ".join([*diffs[:DIFFERENCES_SHOWN_MAX], *([suffix] if excess > 0 else [])])

@@ -42,12 +42,12 @@ class _PeerMonitors:
     """The health check ids that the peer last sent to us, in the order of the votes in
     its reports.
     """
-    positions: tuple[int | None, ...] | None = None
+    peer_positions: tuple[int | None, ...] | None = None
     """For each of our own health checks, its position in the peer's list, or None if the peer lacks
     it.
     """
-    positions_for: MonitorList | None = None
-    """Our own list of health checks at the time when ``positions`` was computed."""
+    local_monitors: MonitorList | None = None
+    """Our own list of health checks at the time when ``peer_positions`` was computed."""
 
 
 class _ReceivedReport(NamedTuple):
@@ -72,26 +72,26 @@ class ReportRelay:
 
     clock: Clock
     send: Callable[[str, PeerMessage], None]
-    _peers: dict[str, _PeerMonitors] = field(default_factory=dict)
+    _monitors_by_peer: dict[str, _PeerMonitors] = field(default_factory=dict)
     _newest_reports: dict[str, Report] = field(default_factory=dict)
-    _arrived: dict[str, Report] = field(default_factory=dict)
+    _inbox: dict[str, Report] = field(default_factory=dict)
     _last_relayed: dict[str, Report] = field(default_factory=dict)
-    _received: dict[str, _ReceivedReport] = field(default_factory=dict)
+    _raw_reports: dict[str, _ReceivedReport] = field(default_factory=dict)
     _report_arrived: trio.Event = field(default_factory=trio.Event)
     _monitors: Observable[MonitorList] | None = None
     _expiry_by_peer: dict[str, float] = field(default_factory=dict)
 
     # -------------------------------------------------------------------------------- sending
 
-    def connected(self, peer: str) -> None:
+    def on_connected(self, peer: str) -> None:
         """Send the latest report of each agent to a newly connected peer."""
-        self._peers[peer] = _PeerMonitors()
+        self._monitors_by_peer[peer] = _PeerMonitors()
         self._expiry_by_peer.pop(peer, None)
         for report in self._newest_reports.values():
             self._send_report(peer, report)
 
-    def disconnected(self, peer: str) -> None:
-        self._peers.pop(peer, None)
+    def on_disconnected(self, peer: str) -> None:
+        self._monitors_by_peer.pop(peer, None)
         self._expiry_by_peer[peer] = self.clock.now().mono + DISCONNECT_GRACE_S
         self._report_arrived.set()
 
@@ -106,11 +106,11 @@ class ReportRelay:
         if report.agent not in self._newest_reports and len(self._newest_reports) >= AGENTS_MAX:
             return
         self._newest_reports[report.agent] = report
-        for peer in self._peers:
+        for peer in self._monitors_by_peer:
             self._send_report(peer, report)
 
     def _send_report(self, peer: str, report: Report) -> None:
-        peer_monitors = self._peers[peer]
+        peer_monitors = self._monitors_by_peer[peer]
         if peer_monitors.sent_monitors is not report.monitors:
             peer_monitors.sent_monitors = report.monitors
             self.send(peer, MonitorIdsMessage(report.monitors.ids))
@@ -133,22 +133,22 @@ class ReportRelay:
     # -------------------------------------------------------------------------------- receiving
 
     def receive(self, peer: str, message: MonitorIdsMessage | RelayedReport) -> None:
-        one = self._peers.get(peer)
-        if one is None:
+        state = self._monitors_by_peer.get(peer)
+        if state is None:
             return
         if isinstance(message, MonitorIdsMessage):
-            one.ids, one.positions = message.ids, None
+            state.ids, state.peer_positions = message.ids, None
             return
-        if self._monitors is None or len(message.votes) != len(one.ids):
+        if self._monitors is None or len(message.votes) != len(state.ids):
             return
-        if message.agent not in self._arrived and len(self._arrived) >= AGENTS_MAX:
+        if message.agent not in self._inbox and len(self._inbox) >= AGENTS_MAX:
             return
         now = self.clock.now()
-        report = self._to_report(_ReceivedReport(peer, one, message, now), self._monitors.value)
-        self._arrived[message.agent] = report
+        report = self._to_report(_ReceivedReport(peer, state, message, now), self._monitors.value)
+        self._inbox[message.agent] = report
         if message.agent in self._last_relayed or len(self._last_relayed) < AGENTS_MAX:
             self._last_relayed[message.agent] = report
-            self._received[message.agent] = _ReceivedReport(peer, replace(one), message, now)
+            self._raw_reports[message.agent] = _ReceivedReport(peer, replace(state), message, now)
         self._report_arrived.set()
 
     @property
@@ -160,33 +160,33 @@ class ReportRelay:
         """
         return tuple(self._last_relayed.values())
 
-    def _to_report(self, received: _ReceivedReport, own_monitors: MonitorList) -> Report:
-        peer, peer_monitors, message, now = received
-        if peer_monitors.positions is None or peer_monitors.positions_for is not own_monitors:
+    def _to_report(self, received_report: _ReceivedReport, own_monitors: MonitorList) -> Report:
+        peer, peer_monitors, message, now = received_report
+        if peer_monitors.peer_positions is None or peer_monitors.local_monitors is not own_monitors:
             peer_index_by_id = {id_: index for index, id_ in enumerate(peer_monitors.ids)}
             # If the peer does not know a check's full id, try its id without the service. Older
             # releases use one monitor for both a service check and a plain TCP check of the same
             # port.
-            peer_monitors.positions = tuple(
+            peer_monitors.peer_positions = tuple(
                 peer_index_by_id.get(id_, peer_index_by_id.get(monitor.id))
                 for id_, monitor in zip(own_monitors.ids, own_monitors.monitors, strict=True)
             )
-            peer_monitors.positions_for = own_monitors
-        positions = peer_monitors.positions
+            peer_monitors.local_monitors = own_monitors
+        positions = peer_monitors.peer_positions
         vote_value_count = len(VOTE_STATES)
         votes = bytes(
             UNKNOWN if pos is None or message.votes[pos] >= vote_value_count else message.votes[pos]
             for pos in positions
         )
-        own_index = {pos: index for index, pos in enumerate(positions) if pos is not None}
+        own_index_by_pos = {pos: index for index, pos in enumerate(positions) if pos is not None}
         return Report(
             agent=message.agent,
             monitors=own_monitors,
             votes=votes,
             reasons={
-                own_index[position]: decode_reason(line)
+                own_index_by_pos[position]: decode_reason(line)
                 for position, text in message.messages.items()
-                if position in own_index and (line := bounded_message(text))
+                if position in own_index_by_pos and (line := bounded_message(text))
             },
             arrived_mono=now.mono,
             arrived_wall=now.wall,
@@ -200,7 +200,7 @@ class ReportRelay:
         self._monitors = monitors
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watch_monitors, monitors, monitors.revision)
-            await self._deliver_arrivals(deliver)
+            await self._deliver_reports(deliver)
 
     async def _watch_monitors(self, monitors: Observable[MonitorList], revision: int) -> None:
         """Deliver a report again, with its age, if it has votes for checks that were added here.
@@ -210,25 +210,25 @@ class ReportRelay:
         while True:
             await monitors.wait_changed(revision)
             revision, own_monitors = monitors.revision, monitors.value
-            for agent, received_report in self._received.items():
-                last = self._last_relayed[agent]
-                if last.cut_off or last.monitors is own_monitors:
+            for agent, received_report in self._raw_reports.items():
+                prev = self._last_relayed[agent]
+                if prev.cut_off or prev.monitors is own_monitors:
                     continue
                 report = self._to_report(received_report, own_monitors)
                 votes = zip(own_monitors.monitors, report.votes, strict=True)
-                if any(v != UNKNOWN and check not in last.monitors.index_of for check, v in votes):
-                    self._last_relayed[agent] = self._arrived[agent] = report
+                if any(v != UNKNOWN and check not in prev.monitors.index_of for check, v in votes):
+                    self._last_relayed[agent] = self._inbox[agent] = report
                     self._report_arrived.set()
 
-    async def _deliver_arrivals(self, deliver: DeliverReport) -> None:
+    async def _deliver_reports(self, deliver_report: DeliverReport) -> None:
         while True:
             with trio.CancelScope(deadline=min(self._expiry_by_peer.values(), default=math.inf)):
                 await self._report_arrived.wait()
             self._report_arrived = trio.Event()
             self._expire_disconnected()
-            reports, self._arrived = self._arrived, {}
+            reports, self._inbox = self._inbox, {}
             for report in reports.values():
-                await deliver(report)
+                await deliver_report(report)
 
     def _expire_disconnected(self) -> None:
         """Invalidate the health votes of each member disconnected for `DISCONNECT_GRACE_S`.
@@ -240,4 +240,4 @@ class ReportRelay:
             del self._expiry_by_peer[peer]
             last_report = self._last_relayed.get(peer)
             if last_report is not None and last_report.via == f"{VIA_PREFIX}{peer}":
-                self._last_relayed[peer] = self._arrived[peer] = replace(last_report, cut_off=True)
+                self._last_relayed[peer] = self._inbox[peer] = replace(last_report, cut_off=True)

@@ -9,11 +9,11 @@ from dataclasses import dataclass
 import msgspec
 import trio
 
-from dnslb.election.interfaces import Probe
+from dnslb.election.interfaces import ProbeProviders
 from dnslb.election.raft.elector import RaftElector
 from dnslb.election.raft.node import RaftNode
-from dnslb.election.raft.peers.forwarding import LeaderForwarding
-from dnslb.election.raft.peers.peer_queries import PROBE
+from dnslb.election.raft.peers.forwarding import RequestForwarder
+from dnslb.election.raft.peers.peer_queries import PROBE_PATH
 from dnslb.errors import CommandRefused
 from dnslb.model.election.successor_probe_messages import PROBE_TIMEOUT_S, ProbeReply, ProbeRequest
 
@@ -26,9 +26,9 @@ class RaftSuccessors:
     """Implements `dnslb.election.interfaces.Successors` for a Raft cluster."""
 
     node: RaftNode
-    forwarding: LeaderForwarding
+    forwarder: RequestForwarder
     elector: RaftElector
-    probe: Probe
+    probe: ProbeProviders
 
     @property
     def others(self) -> int:
@@ -41,7 +41,7 @@ class RaftSuccessors:
 
         async def probe_peer(peer: str) -> None:
             try:
-                reply = await self.forwarding.query_member(peer, PROBE, parameters)
+                reply = await self.forwarder.query_member(peer, PROBE_PATH, parameters)
                 replies[peer] = msgspec.json.decode(reply, type=ProbeReply)
             except (CommandRefused, msgspec.MsgspecError) as error:
                 # Releases before 0.4.0 reject this request, so they are never chosen as successor.

@@ -10,7 +10,7 @@ from dnslb.model.election.successor_probe_messages import PROVIDER_UNREACHABLE
 
 
 async def rank_successors(
-    node: RaftNode, poller: PeerPoller, with_active_config: Container[str]
+    node: RaftNode, poller: PeerPoller, peers_with_active_config: Container[str]
 ) -> list[str]:
     """Return the other connected voters, with the best successor first.
 
@@ -25,12 +25,12 @@ async def rank_successors(
     # The regular poll is too slow for a member that handed over a moment ago.
     responsive_peers = await poller.refresh_alerts(voters, 2 * member.settings.timings.heartbeat_s)
 
-    def rank(voter: str) -> tuple[bool, bool, bool, int, str]:
+    def rank_key(voter: str) -> tuple[bool, bool, bool, int, str]:
         is_impaired = any(
             alert.kind == PROVIDER_UNREACHABLE or alert.severity == "critical"
-            for alert in poller.alerts.get(voter, ())
+            for alert in poller.alerts_by_peer.get(voter, ())
         )
-        is_current = voter in with_active_config
+        is_current = voter in peers_with_active_config
         return not is_impaired, voter in responsive_peers, is_current, member.match_of(voter), voter
 
-    return sorted(voters, key=rank, reverse=True)
+    return sorted(voters, key=rank_key, reverse=True)

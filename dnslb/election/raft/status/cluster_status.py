@@ -13,7 +13,7 @@ from dnslb.election.raft.membership.admin import MembershipChanges
 from dnslb.election.raft.membership.bootstrap import ClusterBootstrap
 from dnslb.election.raft.membership.removals import RemovalNotices
 from dnslb.election.raft.node import RaftNode
-from dnslb.election.raft.peers.forwarding import LeaderForwarding
+from dnslb.election.raft.peers.forwarding import RequestForwarder
 from dnslb.election.raft.peers.peer_clocks import PeerClocks
 from dnslb.election.raft.peers.peer_queries import POLL_INTERVAL_S, PeerPoller
 from dnslb.election.raft.status.connectivity import (
@@ -44,11 +44,11 @@ class ClusterStatus:
 
     def __init__(
         self,
-        me: MemberInfo,
+        info: MemberInfo,
         node: RaftNode,
         membership: MembershipChanges,
-        note: EventRecorder,
-        forwarding: LeaderForwarding,
+        log: EventRecorder,
+        forwarder: RequestForwarder,
         removals: RemovalNotices,
         bootstrap: ClusterBootstrap,
         *,
@@ -57,24 +57,24 @@ class ClusterStatus:
         is_lease_unstable: Callable[[], bool],
     ) -> None:
         self._node = node
-        self.liveness = liveness = PeerLiveness(node, forwarding.send)
-        self.failures = failures = ConnectionFailures(node.clock)
-        self.poller = PeerPoller(me.id, forwarding.query_member)
-        self.clocks = PeerClocks(me.id, node.clock, forwarding.query_member)
-        self.members = MemberList(me, node, liveness, membership, removals, dry_run)
-        self.shared_alerts = SharedAlerts(node, self.poller, forwarding.send)
-        self.leader_changes = changes = LeaderChanges(node, note, self.shared_alerts.on_new_leader)
+        self.liveness = liveness = PeerLiveness(node, forwarder.send)
+        self.connection_failures = failures = ConnectionFailures(node.clock)
+        self.poller = PeerPoller(info.id, forwarder.query_member)
+        self.clocks = PeerClocks(info.id, node.clock, forwarder.query_member)
+        self.members = MemberList(info, node, liveness, membership, removals, dry_run)
+        self.shared_alerts = SharedAlerts(node, self.poller, forwarder.send)
+        self.leader_changes = changes = LeaderChanges(node, log, self.shared_alerts.on_new_leader)
         self._local_alerts = LocalAlerts(
-            me, node, liveness, failures, changes, removals, bootstrap, sibling, is_lease_unstable
+            info, node, liveness, failures, changes, removals, bootstrap, sibling, is_lease_unstable
         )
         self._peer_alerts = PeerAlerts(
             node, self.members, liveness, failures, changes, self.poller, self.clocks
         )
         self._firing_subjects: dict[Kind | PeerKind, set[str]] = {}
 
-    def connected(self, peer: str) -> None:
+    def on_connected(self, peer: str) -> None:
         """Discard what was learned about the peer before this connection."""
-        self.failures.forget(peer)
+        self.connection_failures.forget(peer)
         self.members.software.pop(peer, None)
 
     async def run(self, alerts: Alerts) -> None:
@@ -99,10 +99,10 @@ class ClusterStatus:
         """Poll the peers for their alerts, configurations and clocks, until cancelled."""
         while True:
             await trio.sleep_until(next_tick(POLL_INTERVAL_S))
-            digests = self.members.peer_digests()
+            digests_by_peer = self.members.peer_digests()
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self.clocks.poll, digests)
-                await self.poller.poll(digests, self.members.digest)
+                nursery.start_soon(self.clocks.poll, digests_by_peer)
+                await self.poller.poll(digests_by_peer, self.members.digest)
 
     def _evaluate_alerts(self) -> AlertsByKey:
         """Return the alerts that apply now. Later steps depend on what earlier ones have added."""
@@ -125,20 +125,20 @@ class ClusterStatus:
         return alerts
 
     def _update_alerts(self, alerts: Alerts) -> None:
-        rows = self._evaluate_alerts()
-        for kind in {*self._firing_subjects, *(kind for kind, _ in rows)}:
-            current_subjects = {subject for alert_kind, subject in rows if alert_kind == kind}
+        new_alerts = self._evaluate_alerts()
+        for kind in {*self._firing_subjects, *(kind for kind, _ in new_alerts)}:
+            current_subjects = {subject for alert_kind, subject in new_alerts if alert_kind == kind}
             for subject in self._firing_subjects.get(kind, set()) - current_subjects:
                 alerts.clear(kind, subject)
             self._firing_subjects[kind] = current_subjects
-        for (kind, subject), (severity, sentence, step, facts) in rows.items():
-            alerts.put(severity, kind, subject, sentence, step, facts)
+        for (kind, subject), (severity, message, next_step, facts) in new_alerts.items():
+            alerts.put(severity, kind, subject, message, next_step, facts)
 
-    def why_alert_is_unchecked(self, kind: str, subject: str) -> str:
+    def unchecked_alert_reason(self, kind: str, subject: str) -> str:
         """Return why the cluster cannot evaluate an alert that has just ended, or "" if it can."""
         if self._peer_alerts.needs_connection(kind, subject):
             return f"cannot be checked while {subject} is disconnected"
         if self.shared_alerts.ended_with_leader(kind, subject):
-            leader = "new" if self._node.member.leader else "next"
-            return f"the {leader} leader raises it again if it still applies"
+            leader_adjective = "new" if self._node.member.leader else "next"
+            return f"the {leader_adjective} leader raises it again if it still applies"
         return ""

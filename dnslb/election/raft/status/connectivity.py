@@ -48,7 +48,7 @@ def disconnected_pairs(
 
 
 def irreplaceable_voters(
-    voters: Collection[str], unreached: Collection[frozenset[str]]
+    voters: Collection[str], down_links: Collection[frozenset[str]]
 ) -> tuple[str, ...]:
     """Return the voters without which no other voter could become the leader, sorted by id.
 
@@ -58,7 +58,7 @@ def irreplaceable_voters(
 
     def could_lead(voter: str, lost: str) -> bool:
         reachable_voters = [
-            a for a in voters if a not in (voter, lost) and frozenset((a, voter)) not in unreached
+            a for a in voters if a not in (voter, lost) and frozenset((a, voter)) not in down_links
         ]
         return len(reachable_voters) + 1 >= majority(len(voters))
 
@@ -97,8 +97,8 @@ class PeerLiveness:
     def __init__(self, node: RaftNode, send: Callable[[str, PeerMessage], None]) -> None:
         self._node = node
         self._send = send
-        self._progress: dict[str, MemberProgress] = {}
-        self._progress_from, self._progress_at, self._leader_last_index = "", 0.0, 0
+        self._progress_by_member: dict[str, MemberProgress] = {}
+        self._progress_sender, self._progress_at, self._leader_last_index = "", 0.0, 0
         self._reachable_by_peer: dict[str, ReachablePeersMessage] = {}
 
     @property
@@ -112,11 +112,11 @@ class PeerLiveness:
         The leader also sends each member's replication progress.
         """
         member = self._node.member
-        members = {server.id for server in member.configuration.members}
-        reachable = ReachablePeersMessage(tuple(sorted(self.responsive_peers() & members)))
+        member_ids = {server.id for server in member.configuration.members}
+        message = ReachablePeersMessage(tuple(sorted(self.responsive_peers() & member_ids)))
         for peer in self._node.transport.peers:
             if self._node.peer_command_version(peer) >= REACHABLE_PEERS_VERSION:
-                self._send(peer, reachable)
+                self._send(peer, message)
         if member.role != "leader":
             return
         contacts = {entry.id: self.contact_of(entry.id) for entry in member.configuration.members}
@@ -129,14 +129,14 @@ class PeerLiveness:
             self._send(peer, ClusterProgressMessage(member.log.last, progress))
 
     def receive(self, peer: str, progress: ClusterProgressMessage) -> None:
-        self._progress = {entry.id: entry for entry in progress.rows}
-        self._progress_from, self._leader_last_index = peer, progress.last
+        self._progress_by_member = {entry.id: entry for entry in progress.rows}
+        self._progress_sender, self._leader_last_index = peer, progress.last
         self._progress_at = self._node.clock.now().mono
 
     def receive_reachable(self, peer: str, message: ReachablePeersMessage) -> None:
         self._reachable_by_peer[peer] = message
 
-    def disconnected(self, peer: str) -> None:
+    def on_disconnected(self, peer: str) -> None:
         self._reachable_by_peer.pop(peer, None)
 
     def peers_reaching(self, name: str) -> tuple[str, ...]:
@@ -181,19 +181,19 @@ class PeerLiveness:
     def contact_of(self, name: str) -> PeerContact:
         """Return the reachability and replication progress of the member ``name``."""
         member, now = self._node.member, self._node.clock.now().mono
-        ours = member.log.last
+        own_index = member.log.last
         if member.role == "leader":
             if name == member.id:
-                return PeerContact(None, ours, 0, True)
-            match, last_seen_at = member.match_of(name), member.replication.replied_at(name)
+                return PeerContact(None, own_index, 0, True)
+            match_index, last_seen_at = member.match_of(name), member.replication.replied_at(name)
             last_seen_s, is_reachable = self._contact(last_seen_at, name)
             # Until a member responds, a new leader knows nothing about its log.
-            lag = None if last_seen_at is None else max(0, ours - match)
-            return PeerContact(last_seen_s, match, lag, is_reachable)
-        row = self._progress.get(name) if self._has_progress(now) else None
-        last = self._leader_last_index
+            lag = None if last_seen_at is None else max(0, own_index - match_index)
+            return PeerContact(last_seen_s, match_index, lag, is_reachable)
+        row = self._progress_by_member.get(name) if self._has_fresh_progress(now) else None
+        last_idx = self._leader_last_index
         if name == member.id:
-            return PeerContact(None, ours, max(0, last - row.match) if row else None, True)
+            return PeerContact(None, own_index, max(0, last_idx - row.match) if row else None, True)
         if name == member.leader:
             last_seen_s, is_reachable = self._contact(member.elections.last_contact_at, name)
             return PeerContact(last_seen_s, is_reachable=is_reachable)
@@ -202,7 +202,7 @@ class PeerLiveness:
         if row.age_s is None:
             return PeerContact(match=row.match, is_reachable=row.reached)
         last_seen_s = row.age_s + now - self._progress_at
-        return PeerContact(last_seen_s, row.match, max(0, last - row.match), row.reached)
+        return PeerContact(last_seen_s, row.match, max(0, last_idx - row.match), row.reached)
 
     def _contact(self, last_seen_at: float | None, name: str) -> tuple[float | None, bool | None]:
         """Return the age of the last contact, and whether the member is reachable.
@@ -224,9 +224,9 @@ class PeerLiveness:
         seen_at = self._node.last_seen_at(name)
         return True if seen_at is not None and now - seen_at <= self.unreachable_after_s else None
 
-    def _has_progress(self, now: float) -> bool:
+    def _has_fresh_progress(self, now: float) -> bool:
         is_fresh = now - self._progress_at <= REPORT_AGE_S_MAX
-        return is_fresh and self._progress_from == self._node.member.leader
+        return is_fresh and self._progress_sender == self._node.member.leader
 
 
 class ConnectionFailures:
@@ -235,9 +235,9 @@ class ConnectionFailures:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         # By peer, when a connection last failed, and why.
-        self.refusals: dict[str, tuple[float, ConnectionFailure]] = {}
+        self.by_peer: dict[str, tuple[float, ConnectionFailure]] = {}
         # The same for the connections that were rejected because the peer is a clone.
-        self.clones: dict[str, tuple[float, ConnectionFailure]] = {}
+        self.clone_failures: dict[str, tuple[float, ConnectionFailure]] = {}
 
     def record(self, peer: str, failure: ConnectionFailure) -> None:
         """Record why a connection failed.
@@ -246,22 +246,22 @@ class ConnectionFailures:
         """
         now = self._clock.now().mono
         if failure.is_clone:
-            self.clones[peer] = (now, failure)
+            self.clone_failures[peer] = (now, failure)
             return
-        failed_at, previous_failure = self.refusals.get(peer, (-math.inf, failure))
+        failed_at, previous_failure = self.by_peer.get(peer, (-math.inf, failure))
         if previous_failure.responded and not failure.responded and now - failed_at <= REFUSED_S:
             return
-        if len(self.refusals) < REFUSALS_MAX or peer in self.refusals:
-            self.refusals[peer] = (now, failure)
+        if len(self.by_peer) < REFUSALS_MAX or peer in self.by_peer:
+            self.by_peer[peer] = (now, failure)
 
     def latest(self, peer: str) -> ConnectionFailure | None:
-        return self.refusals[peer][1] if peer in self.refusals else None
+        return self.by_peer[peer][1] if peer in self.by_peer else None
 
     def forget(self, peer: str) -> None:
-        self.refusals.pop(peer, None)
+        self.by_peer.pop(peer, None)
 
     def expire(self, now: float) -> None:
         """Forget the failures that are older than `REFUSED_S`."""
-        for failures in (self.refusals, self.clones):
+        for failures in (self.by_peer, self.clone_failures):
             for peer in [peer for peer, (mono, _) in failures.items() if now - mono > REFUSED_S]:
                 del failures[peer]

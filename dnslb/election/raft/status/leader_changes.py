@@ -19,9 +19,9 @@ class LeaderChanges:
         self, node: RaftNode, record_event: EventRecorder, on_new_leader: Callable[[str], None]
     ) -> None:
         self._node = node
-        self._note = record_event
+        self._log = record_event
         self._on_new_leader = on_new_leader
-        self._last_seen: tuple[Role, int, str | None] | None = None
+        self._last_raft_state: tuple[Role, int, str | None] | None = None
         # The most recent leader, or "" if there has been none, and its term.
         self.last_leader, self._last_leader_term = "", 0
         # When the most recent leader became known, and when a leader was last lost.
@@ -31,21 +31,21 @@ class LeaderChanges:
         """Log changes of leader and membership. Call this after every event of the node."""
         member = self._node.member
         role, term, leader = state = (member.role, member.term, member.leader)
-        if state == self._last_seen:
+        if state == self._last_raft_state:
             return
-        old_role, _, old_leader = self._last_seen or state
-        self._last_seen = state
+        old_role, _, old_leader = self._last_raft_state or state
+        self._last_raft_state = state
         if old_leader is not None and leader is None:
             self.lost_at = self._node.clock.now().mono
         if old_role == "leader" and role != "leader":
-            self._note("election", f"{member.id} (this member) is no longer the leader", term=term)
+            self._log("election", f"{member.id} (this member) is no longer the leader", term=term)
         if old_role == "waiting" and role != "waiting":
-            cluster = member.configuration.cluster_id
-            self._note("membership", f"{member.id} (this member) joined the cluster {cluster}")
+            cluster_id = member.configuration.cluster_id
+            self._log("membership", f"{member.id} (this member) joined the cluster {cluster_id}")
         if leader is not None and (leader, term) != (self.last_leader, self._last_leader_term):
             self._on_new_leader(self.last_leader)
             self.last_leader, self._last_leader_term = leader, term
             self.elected_at = self._node.clock.now().mono
             suffix = " (this member)" if role == "leader" else ""
             text = f"{leader}{suffix} is now the leader (term {term})"
-            self._note("election", text, term=term, leader=leader)
+            self._log("election", text, term=term, leader=leader)

@@ -32,10 +32,10 @@ QUORUMLESS_S = 1.0
 
 It is shorter than `LEADERLESS_S` because no election can succeed in that situation.
 """
-TERMS_S = 30.0
-_TERM_SAMPLES = int(TERMS_S / UPDATE_INTERVAL_S)
+WINDOW_S = 30.0
+_TERM_SAMPLES = int(WINDOW_S / UPDATE_INTERVAL_S)
 ELECTIONS_MAX = 5
-"""An alert fires if there are more unplanned elections than this within `TERMS_S`, which happens
+"""An alert fires if there are more unplanned elections than this within `WINDOW_S`, which happens
 when the members respond to each other too slowly. Leadership transfers do not count.
 """
 
@@ -49,7 +49,7 @@ class StoppedSibling:
     is_bootstrap_requested: bool
     """Whether this member was asked to bootstrap a cluster."""
 
-    def why_not_bootstrapped(self, member_id: str) -> str:
+    def bootstrap_refusal_reason(self, member_id: str) -> str:
         member = self.member
         return (
             f"{member_id} will not bootstrap a cluster or update DNS, because it may be an "
@@ -74,32 +74,34 @@ class LocalAlerts:
     _terms: deque[int] = field(default_factory=lambda: deque(maxlen=_TERM_SAMPLES), init=False)
     """The term of the latest unplanned election, as of each recent evaluation."""
 
-    def add_membership_alert(self, rows: AlertsByKey, now: float) -> None:
+    def add_membership_alert(self, alerts: AlertsByKey, now: float) -> None:
         """Add the first reason why this member does not take part in a working cluster, if any."""
-        member, me = self.node.member, self.me
+        member, info = self.node.member, self.me
         if (objection := self.node.transport.clone_detector.objection) is not None:
-            sentence = (
+            message = (
                 "this process is running on an outdated copy of the state directory of "
-                f"{me.id}, and is excluded from the cluster: {objection}"
+                f"{info.id}, and is excluded from the cluster: {objection}"
             )
             step = (
-                f"stop this process, and start {me.id} on its original state directory; do not "
+                f"stop this process, and start {info.id} on its original state directory; do not "
                 "use remove-server, which would remove the real member"
             )
-            rows[Kind.RAFT_COPY, me.id] = AlertText("critical", sentence, step)
+            alerts[Kind.RAFT_COPY, info.id] = AlertText("critical", message, step)
         elif member.role == "waiting":
             if (waiting_alert := self._waiting_alert()) is not None:
-                rows[Kind.RAFT_WAITING, me.id] = waiting_alert
+                alerts[Kind.RAFT_WAITING, info.id] = waiting_alert
         elif (removal := self.removals.own_removal_message) is not None:
             step = (
                 "to retire this member, stop it and move its state directory away. To add it "
                 f"again, run on a current member: {self._add_voter_command}"
             )
-            rows[Kind.RAFT_REMOVED, me.id] = AlertText("warning", removal, step, self._join_facts)
-        elif member.leader is None and now - self.leader_changes.lost_at > self._leaderless_s():
-            rows[Kind.RAFT_NO_LEADER, me.id] = self._no_leader_alert()
+            alerts[Kind.RAFT_REMOVED, info.id] = AlertText(
+                "warning", removal, step, self._join_facts
+            )
+        elif member.leader is None and now - self.leader_changes.lost_at > self._alert_delay_s():
+            alerts[Kind.RAFT_NO_LEADER, info.id] = self._no_leader_alert()
         elif (bootstrap_alert := self.bootstrap.waiting_alert()) is not None:
-            rows[Kind.RAFT_WAITING, me.id] = bootstrap_alert
+            alerts[Kind.RAFT_WAITING, info.id] = bootstrap_alert
 
     def add_instability_alert(self, alerts: AlertsByKey) -> None:
         """Add an alert if this leader keeps losing its lease, or elections keep recurring."""
@@ -108,23 +110,23 @@ class LocalAlerts:
             lease_s = member.settings.timings.lease_s
             alerts[key] = alert_text.unstable_lease_alert(self.me.id, lease_s, is_wan=self._is_wan)
         self._terms.append(member.elections.unplanned_term)
-        if (terms := len({*self._terms})) > ELECTIONS_MAX:
-            alerts[key] = alert_text.frequent_elections_alert(terms, TERMS_S, is_wan=self._is_wan)
+        if (count := len({*self._terms})) > ELECTIONS_MAX:
+            alerts[key] = alert_text.frequent_elections_alert(count, WINDOW_S, is_wan=self._is_wan)
 
     def add_address_alert(self, alerts: AlertsByKey) -> None:
         """Add an alert if the cluster expects this member at another address."""
         me = self.me
-        if (old := self._outdated_address()) is not None:
+        if (addr := self._outdated_address()) is not None:
             alerts[Kind.RAFT_ADDRESS, me.id] = AlertText(
                 "warning",
-                f"--raft-address is {me.address}, but the other members expect {me.id} at {old}",
-                self._step_to_new_address(old),
+                f"--raft-address is {me.address}, but the other members expect {me.id} at {addr}",
+                self._new_address_advice(addr),
                 NO_FACTS if self.node.member.leader is None else self._join_facts,
             )
 
     def _outdated_address(self) -> str | None:
         """Return this member's address in the cluster configuration, if it has moved since."""
-        server = self.node.member.configuration.find(self.me.id)
+        server = self.node.member.configuration.member(self.me.id)
         return None if server is None or server.address == self.me.address else server.address
 
     @property
@@ -140,23 +142,23 @@ class LocalAlerts:
 
     def _waiting_alert(self) -> AlertText | None:
         own_info, sibling = self.me, self.sibling
-        if sibling is None and self.bootstrap.is_planned:
+        if sibling is None and self.bootstrap.is_initial_member:
             return self.bootstrap.waiting_alert()
-        sentence = f"{own_info.id} is waiting to be added to a cluster; it does not vote until then"
+        message = f"{own_info.id} is waiting to be added to a cluster; it does not vote until then"
         step = f"run on a current member: {self._add_voter_command}"
         if sibling is None:
-            return AlertText("info", sentence, step, self._join_facts)
-        left = sibling.member
-        keep_step = f'if this is {left.id}, start it with instance-identifier = "{left.id}"'
+            return AlertText("info", message, step, self._join_facts)
+        peer = sibling.member
+        keep_step = f'if this is {peer.id}, start it with instance-identifier = "{peer.id}"'
         if not sibling.is_bootstrap_requested:
-            sentence = (
-                f"{sentence}. {left.directory} contains the state of the stopped member {left.id}"
+            message = (
+                f"{message}. {peer.directory} contains the state of the stopped member {peer.id}"
             )
-            return AlertText("info", sentence, f"{keep_step}; otherwise {step}", self._join_facts)
+            return AlertText("info", message, f"{keep_step}; otherwise {step}", self._join_facts)
         step = f"{keep_step}; if it is a different member, give {own_info.id} its own --raft-dir"
-        return AlertText("critical", sibling.why_not_bootstrapped(own_info.id), step)
+        return AlertText("critical", sibling.bootstrap_refusal_reason(own_info.id), step)
 
-    def _step_to_new_address(self, old_address: str) -> str:
+    def _new_address_advice(self, old_address: str) -> str:
         own_info, member = self.me, self.node.member
         if member.leader is None:
             return (
@@ -167,10 +169,10 @@ class LocalAlerts:
         # The leader cannot change its own address while there are other voters.
         is_sole_voter = member.configuration.voters == {own_info.id}
         needs_transfer = member.role == "leader" and not is_sole_voter
-        transfer_step = f"{alert_text.RAFT} leadership-transfer; then " if needs_transfer else ""
+        transfer_step = f"{alert_text.COMMAND} leadership-transfer; then " if needs_transfer else ""
         return f"run {transfer_step}{self._add_voter_command}"
 
-    def _leaderless_s(self) -> float:
+    def _alert_delay_s(self) -> float:
         """Return how long the cluster may be without a leader before an alert fires."""
         quorum = majority(len(self.node.member.configuration.voters))
         lacks_quorum = len(self.liveness.connected_voters()) < quorum
@@ -183,36 +185,36 @@ class LocalAlerts:
     def _no_leader_alert(self) -> AlertText:
         configuration, peers = self.node.member.configuration, self.node.transport.peers
         voters = configuration.voters
-        reached = voters & {self.me.id, *self.liveness.responsive_peers()}
+        up_voters = voters & {self.me.id, *self.liveness.responsive_peers()}
         failures: dict[str, ConnectionFailure] = {}
-        for one in sorted(voters - reached):
-            state = "connected but not responding" if one in peers else "not connected"
-            failures[one] = self.failures.latest(one) or ConnectionFailure(f"{one} is {state}")
+        for name in sorted(voters - up_voters):
+            state = "connected but not responding" if name in peers else "not connected"
+            failures[name] = self.failures.latest(name) or ConnectionFailure(f"{name} is {state}")
 
-        def failing(kind: str) -> list[str]:
-            return [peer for peer, failure in failures.items() if failure.kind == kind]
+        def ids_with(failure_kind: str) -> list[str]:
+            return [peer for peer, failure in failures.items() if failure.kind == failure_kind]
 
         quorum = majority(len(voters))
         addresses = {server.id: server.address for server in configuration.members}
         alert = alert_text.no_leader_alert(
             self.me.id,
-            len(reached),
+            len(up_voters),
             len(voters),
             quorum,
             failures,
             causes=summarize_failures(failures, addresses),
-            replaced_ids=failing("replaced"),
+            replaced_ids=ids_with("replaced"),
             is_wan=self._is_wan,
         )
-        if foreign_peers := failing("other-cluster"):
+        if foreign_peers := ids_with("other-cluster"):
             # The other members may have formed a new cluster, so do not advise reviving the old
             # one.
             return alert._replace(step=alert_text.other_cluster_step(self.me.id, foreign_peers[0]))
-        if (untrusted_peers := failing("tls")) and len(reached) + len(untrusted_peers) >= quorum:
+        if (untrusted_peers := ids_with("tls")) and len(up_voters) + len(untrusted_peers) >= quorum:
             step = alert_text.check_certificates_step(*untrusted_peers)
             # A connection that is closed without a response may only have reached a proxy.
             is_certain = all(failures[peer].responded for peer in untrusted_peers)
             return alert._replace(step=step if is_certain else f"{step}; otherwise {alert.step}")
-        if (old := self._outdated_address()) is None:
+        if (old_addr := self._outdated_address()) is None:
             return alert
-        return alert._replace(step=f"{self._step_to_new_address(old)}; otherwise {alert.step}")
+        return alert._replace(step=f"{self._new_address_advice(old_addr)}; otherwise {alert.step}")

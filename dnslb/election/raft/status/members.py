@@ -55,7 +55,7 @@ class MemberList:
     def agreed_digest(self, voters: Collection[str]) -> str:
         """Return our configuration digest if all voters are connected and share it, or else ""."""
         digests = {**self.peer_digests(), self.me.id: self.digest}
-        is_agreed = self.me.id in voters and all(digests.get(one) == self.digest for one in voters)
+        is_agreed = self.me.id in voters and all(digests.get(v) == self.digest for v in voters)
         return self.digest if is_agreed else ""
 
     def voters_with_other_config(self) -> list[str]:
@@ -68,21 +68,21 @@ class MemberList:
         configuration = member.configuration
         is_removed = self.removals.own_removal_message is not None
         leader_id = None if is_removed else member.leader
-        leader = configuration.find(leader_id) if leader_id is not None else None
+        leader = configuration.member(leader_id) if leader_id is not None else None
         role: Role = "removed" if is_removed else member.role
         if self.dry_run:
             role = "dry-run"
-        views = [self._member_view(server, role) for server in configuration.members]
-        if configuration.find(member.id) is None:
+        member_views = [self._member_view(server, role) for server in configuration.members]
+        if configuration.member(member.id) is None:
             info = self.me
-            views.append(
+            member_views.append(
                 MemberView(info.id, info.address, "nonvoter", role, True, info.version, self.digest)
             )
         return ClusterView(
             role=role,
             term=member.term,
             leader=None if leader is None else (leader.id, leader.address),
-            members=tuple(views),
+            members=tuple(member_views),
             cluster_id=configuration.cluster_id or None,
         )
 

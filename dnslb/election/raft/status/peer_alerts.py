@@ -59,21 +59,21 @@ class PeerAlerts:
 
     def needs_connection(self, kind: str, subject: str) -> bool:
         """Return whether the alert is about another member that must reconnect to resolve it."""
-        is_peer = subject != self._id and self.node.member.configuration.find(subject) is not None
+        is_peer = subject != self._id and self.node.member.configuration.member(subject) is not None
         return is_peer and kind in self._peer_kinds and subject not in self.node.transport.peers
 
-    def add_member_alerts(self, rows: AlertsByKey, now: float, differing: Collection[str]) -> None:
+    def add_member_alerts(self, rows: AlertsByKey, now: float, subjects: Collection[str]) -> None:
         """Add the alerts about each other member.
 
-        ``differing`` holds the subjects of the configuration alerts that are already firing.
+        ``subjects`` holds the subjects of the configuration alerts that are already firing.
         """
         configuration = self.node.member.configuration
-        members = {server.id for server in configuration.members}
+        member_ids = {server.id for server in configuration.members}
         self.failures.expire(now)
-        for removed_id in self._member_since.keys() - members:
+        for removed_id in self._member_since.keys() - member_ids:
             self.failures.forget(removed_id)
-        self._member_since = {peer: self._member_since.get(peer, now) for peer in members}
-        self._add_config_alerts(rows, members, differing)
+        self._member_since = {peer: self._member_since.get(peer, now) for peer in member_ids}
+        self._add_config_alerts(rows, member_ids, subjects)
         rows.update(((Kind.RAFT_CLOCK, peer), text) for peer, text in self.clocks.alerts())
         for server in configuration.members:
             if server.id != self._id:
@@ -83,11 +83,11 @@ class PeerAlerts:
 
     def _add_polled_alerts(self, alerts: AlertsByKey, peer: str) -> None:
         """Add the alerts that a peer reports about itself."""
-        for alert in self.poller.alerts.get(peer, ()):
+        for alert in self.poller.alerts_by_peer.get(peer, ()):
             if alert.subject == peer:
                 self._peer_kinds.add(alert.kind)
-                sentence = f"{peer}: {alert.sentence}"
-                alerts[PeerKind(alert.kind), peer] = AlertText(alert.severity, sentence, alert.next)
+                message = f"{peer}: {alert.sentence}"
+                alerts[PeerKind(alert.kind), peer] = AlertText(alert.severity, message, alert.next)
 
     def _add_unreachable_alert(self, alerts: AlertsByKey, peer: RaftServer, now: float) -> None:
         """Add an alert if this is the leader, and the peer neither responds nor rejects it."""
@@ -107,32 +107,32 @@ class PeerAlerts:
                 failure.reason,
                 self._id,
                 reachable_from=self.liveness.peers_reaching(peer.id),
-                is_clone_running=peer.id in self.failures.clones,
-                known_step=failure.step,
+                is_clone_running=peer.id in self.failures.clone_failures,
+                specific_advice=failure.step,
             )
 
     def _add_connection_alerts(self, alerts: AlertsByKey) -> None:
         """Add the alerts about clones, and about other peers whose connections fail."""
-        for peer, (_, failure) in self.failures.clones.items():
-            step = (
+        for peer, (_, failure) in self.failures.clone_failures.items():
+            next_step = (
                 f"stop the clone, and leave the real {peer} running. Do not use remove-server, "
                 f"which would remove the real {peer}"
             )
-            alerts[Kind.RAFT_COPY, peer] = AlertText("warning", failure.sentence, step)
-        for peer, (_, failure) in self.failures.refusals.items():
+            alerts[Kind.RAFT_COPY, peer] = AlertText("warning", failure.sentence, next_step)
+        for peer, (_, failure) in self.failures.by_peer.items():
             if (Kind.RAFT_SILENT, peer) not in alerts and peer not in self.node.transport.peers:
-                step = failure.step or alert_text.check_member_step(peer)
-                server = self.node.member.configuration.find(peer)
-                is_lost = failure.responded and server is not None
+                next_step = failure.step or alert_text.check_member_step(peer)
+                server = self.node.member.configuration.member(peer)
+                is_rejected_member = failure.responded and server is not None
                 if server is not None and server.suffrage == "nonvoter":
-                    step = step.replace("add-voter", "add-nonvoter")
-                sentence = failure.sentence.removesuffix(".")
+                    next_step = next_step.replace("add-voter", "add-nonvoter")
+                message = failure.sentence.removesuffix(".")
                 alerts[Kind.RAFT_REFUSED, peer] = AlertText(
-                    "warning" if is_lost else "info", sentence, step
+                    "warning" if is_rejected_member else "info", message, next_step
                 )
 
     def _add_config_alerts(
-        self, rows: AlertsByKey, members: Collection[str], firing_subjects: Collection[str]
+        self, rows: AlertsByKey, member_ids: Collection[str], firing_subjects: Collection[str]
     ) -> None:
         """Add the alerts about connected members whose configuration differs from ours.
 
@@ -141,7 +141,7 @@ class PeerAlerts:
         """
         by_digest: dict[str, list[str]] = {}
         for peer, digest in sorted(self.members.peer_digests().items()):
-            if peer in members and digest != self.members.digest:
+            if peer in member_ids and digest != self.members.digest:
                 by_digest.setdefault(digest, []).append(peer)
         for digest, peers in by_digest.items():
             # An alert that is firing keeps its subject, or it would be logged as resolved.
@@ -156,18 +156,18 @@ class PeerAlerts:
         """Return the alert about ``peer``, which also stands for the others among ``peers``."""
         local_id, leader, own_digest = self._id, self.node.member.leader, self.members.digest
         leader_info = self.members.software.get(leader or "")
-        outlier, others = join_words(peers), local_id
+        outlier_names, other_names = join_words(peers), local_id
         if leader != local_id and leader_info and leader_info.digest == digest:
-            outlier, others = others, outlier
-        sentence = f"the configuration of {outlier} differs from that of {others}"
+            outlier_names, other_names = other_names, outlier_names
+        message = f"the configuration of {outlier_names} differs from that of {other_names}"
         if difference := self.poller.describe_difference(peer, digest, own_digest):
-            sentence += f": {difference}"
-        step = "give all members the same configuration, then run dnslbctl reload on each"
+            message += f": {difference}"
+        next_step = "give all members the same configuration, then run dnslbctl reload on each"
         if leader in (local_id, *peers):
-            step += f"; {leader} is the leader"
-        elif leader_info and (same := {own_digest: local_id, digest: peer}.get(leader_info.digest)):
-            step += f"; {same} matches the leader {leader}"
-        return AlertText("warning", sentence, step)
+            next_step += f"; {leader} is the leader"
+        elif leader_info and (name := {own_digest: local_id, digest: peer}.get(leader_info.digest)):
+            next_step += f"; {name} matches the leader {leader}"
+        return AlertText("warning", message, next_step)
 
     def add_failure_tolerance_alert(self, alerts: AlertsByKey, now: float) -> None:
         """Add an alert if the failure of one particular voter would cost the cluster its quorum.
@@ -184,10 +184,10 @@ class PeerAlerts:
         elif len(self.liveness.connected_voters()) < majority(len(voters)):
             pass  # The quorum is already lost, and this member is about to step down.
         elif now - self._no_tolerance_since > NO_TOLERANCE_ALERT_S:
-            refused = (voter for voter in sorted(voters) if (Kind.RAFT_REFUSED, voter) in alerts)
-            rejected = [voter for voter in refused if self.failures.refusals[voter][1].responded]
+            failed_ids = (voter for voter in sorted(voters) if (Kind.RAFT_REFUSED, voter) in alerts)
+            peer_ids = [voter for voter in failed_ids if self.failures.by_peer[voter][1].responded]
             self._no_tolerance_alert = alert_text.no_failure_tolerance_alert(
-                critical_voters, len(voters), majority(len(voters)), broken_links, rejected
+                critical_voters, len(voters), majority(len(voters)), broken_links, peer_ids
             )
         if self._no_tolerance_alert is not None:
             alerts[Kind.RAFT_NO_RESERVE, "cluster"] = self._no_tolerance_alert
@@ -202,7 +202,7 @@ class PeerAlerts:
         if member.leader is None or leader_age_s <= UNREACHABLE_ALERT_S + 2 * UPDATE_INTERVAL_S:
             responsive_peers = {*self.liveness.responsive_peers(), member.leader}
             for peer, alert in self._unreachable_alerts.items():
-                if peer not in responsive_peers and member.configuration.find(peer) is not None:
+                if peer not in responsive_peers and member.configuration.member(peer) is not None:
                     alerts.setdefault((Kind.RAFT_SILENT, peer), alert)
         self._unreachable_alerts = {
             peer: alert

@@ -35,15 +35,15 @@ _AGENT_KINDS = (Kind.NO_QUORUM_OF_AGENTS, Kind.AGENT_SILENT)
 class SharedAlerts:
     """The alerts that this member sends as the leader, and those that it shows as a follower.
 
-    ``send`` sends a message to a peer, without guaranteed delivery.
+    ``send_to_peer`` sends a message to a peer, without guaranteed delivery.
     """
 
     def __init__(
-        self, node: RaftNode, poller: PeerPoller, send: Callable[[str, PeerMessage], None]
+        self, node: RaftNode, poller: PeerPoller, send_to_peer: Callable[[str, PeerMessage], None]
     ) -> None:
         self._node = node
         self._poller = poller
-        self._send = send
+        self._send_to_peer = send_to_peer
         # This member's own alerts. While it is the leader, the other members show them too.
         self.own_alerts: Sequence[StatusAlert] = ()
         # For each peer, the alerts last sent to it, and whether their `AlertFacts` were sent too.
@@ -55,21 +55,21 @@ class SharedAlerts:
         self._shown_for_leader: tuple[str | None, set[tuple[str, str]]] = (None, set())
         # When the leader last changed while its alerts were shown, and the keys of those alerts.
         self._former_leader_alerts: tuple[float, set[tuple[str, str]]] = (-math.inf, set())
-        self._name_dropped = trio.Event()
+        self._name_dropped_event = trio.Event()
 
     async def wait_for_dropped_name(self) -> None:
         """Wait until the leader's alerts stop listing a name, for example after its release."""
-        await self._name_dropped.wait()
-        self._name_dropped = trio.Event()
+        await self._name_dropped_event.wait()
+        self._name_dropped_event = trio.Event()
 
     def set_own_alerts(self, alerts: Sequence[StatusAlert]) -> None:
         """Replace this member's alerts."""
         if (
             self._last_sent
             and alerts != self.own_alerts
-            and _names(self.own_alerts) - _names(alerts)
+            and _listed_names(self.own_alerts) - _listed_names(alerts)
         ):
-            self._name_dropped.set()
+            self._name_dropped_event.set()
         self.own_alerts = alerts
 
     def send_changes(self) -> None:
@@ -77,7 +77,7 @@ class SharedAlerts:
         if self._node.member.role != "leader":
             self._last_sent = {}
             return
-        wall, peers = self._node.clock.now().wall, self._node.transport.peers
+        now_wall, peers = self._node.clock.now().wall, self._node.transport.peers
         alerts = tuple(
             alert
             for alert in self.own_alerts
@@ -89,13 +89,13 @@ class SharedAlerts:
             with_facts = self._poller.has_feature(peer, ALERT_FACTS_FEATURE)
             if self._last_sent.get(peer) != (alerts, with_facts):
                 self._last_sent[peer] = alerts, with_facts
-                self._send(peer, _to_message(alerts, wall, with_facts=with_facts))
+                self._send_to_peer(peer, _to_message(alerts, now_wall, with_facts=with_facts))
 
     def receive(self, peer: str, alerts: LeaderAlerts | LeaderAlertsWithFacts) -> None:
         """Store the alerts of ``peer``, to be shown while it is the leader."""
         new_alerts = _from_message(alerts)
-        if _names(self._received_alerts[1].values()) - _names(new_alerts.values()):
-            self._name_dropped.set()
+        if _listed_names(self._received_alerts[1].values()) - _listed_names(new_alerts.values()):
+            self._name_dropped_event.set()
         self._received_alerts = (peer, new_alerts)
         self._received_predate_term = False
 
@@ -108,17 +108,17 @@ class SharedAlerts:
 
     def add_leader_alerts(self, alerts: AlertsByKey, now: float, elected_at: float) -> None:
         """Add the current leader's alerts, and remember those that a former leader left behind."""
-        member, (sender, theirs) = self._node.member, self._received_alerts
+        member, (sender, inbox) = self._node.member, self._received_alerts
         leader, shown_keys = self._shown_for_leader
         if shown_keys and leader != member.leader:
             self._former_leader_alerts = (now, shown_keys)
         is_current = member.role != "leader" and sender == member.leader
-        added = {key: alert for key, alert in theirs.items() if is_current and key not in alerts}
+        extras = {key: alert for key, alert in inbox.items() if is_current and key not in alerts}
         if now - elected_at < _NEW_LEADER_SETTLE_S:
-            recent = {} if self._received_predate_term else added
-            added = {key: alert for key, alert in recent.items() if key[0] not in _AGENT_KINDS}
-        self._shown_for_leader = (member.leader, set(added))
-        alerts.update(added)
+            candidates = {} if self._received_predate_term else extras
+            extras = {key: alert for key, alert in candidates.items() if key[0] not in _AGENT_KINDS}
+        self._shown_for_leader = (member.leader, set(extras))
+        alerts.update(extras)
 
     def ended_with_leader(self, kind: str, subject: str) -> bool:
         """Return whether the alert came from a leader that has only just been replaced or lost."""
@@ -126,13 +126,13 @@ class SharedAlerts:
         return (kind, subject) in keys and self._node.clock.now().mono - ended_at < _LEADER_CHANGE_S
 
 
-def _names(alerts: Iterable[StatusAlert | AlertText]) -> set[str]:
+def _listed_names(alerts: Iterable[StatusAlert | AlertText]) -> set[str]:
     """Return the names that the warnings and critical alerts list."""
     return {name for a in alerts if a.facts and a.severity != "info" for name in a.facts.names}
 
 
 def _to_message(
-    alerts: Sequence[StatusAlert], wall: float, *, with_facts: bool
+    alerts: Sequence[StatusAlert], now_wall: float, *, with_facts: bool
 ) -> LeaderAlerts | LeaderAlertsWithFacts:
     """Return the message that sends the leader's alerts to a peer.
 
@@ -140,9 +140,9 @@ def _to_message(
     feature `ALERT_FACTS_FEATURE`.
     """
     if not with_facts:
-        return LeaderAlerts(tuple(_to_alert(alert, wall) for alert in alerts))
+        return LeaderAlerts(tuple(_to_alert(alert, now_wall) for alert in alerts))
     return LeaderAlertsWithFacts(
-        tuple((_to_alert(alert, wall), _to_shared(alert.facts)) for alert in alerts)
+        tuple((_to_alert(alert, now_wall), _to_shared_facts(alert.facts)) for alert in alerts)
     )
 
 
@@ -155,30 +155,30 @@ def _from_message(message: LeaderAlerts | LeaderAlertsWithFacts) -> AlertsByKey:
     )
     alerts_by_key: AlertsByKey = {}
     for alert, facts in entries:
-        text = AlertText(alert.severity, alert.sentence, alert.next, _from_shared(facts))
+        text = AlertText(alert.severity, alert.sentence, alert.next, _from_shared_facts(facts))
         alerts_by_key.setdefault((PeerKind(alert.kind), alert.subject), text)
     return alerts_by_key
 
 
-def _to_alert(alert: StatusAlert, wall: float) -> Alert:
+def _to_alert(alert: StatusAlert, now_wall: float) -> Alert:
     """Convert an alert to its wire form, truncating its fields to the size limits."""
     return Alert(
         alert.severity,
         alert.kind[:300],
         alert.subject[:300],
-        max(0.0, wall - alert.since_wall),
+        max(0.0, now_wall - alert.since_wall),
         alert.sentence[:4000],
         alert.next[:4000],
     )
 
 
-def _to_shared(facts: AlertFacts | None) -> SharedFacts | None:
+def _to_shared_facts(facts: AlertFacts | None) -> SharedFacts | None:
     if facts is None:
         return None
     return SharedFacts(facts.held_ids, facts.name, facts.names, facts.server, facts.command)
 
 
-def _from_shared(facts: SharedFacts | None) -> AlertFacts | None:
+def _from_shared_facts(facts: SharedFacts | None) -> AlertFacts | None:
     if facts is None:
         return None
     return AlertFacts(facts.held, facts.name, facts.names, facts.server, facts.command)

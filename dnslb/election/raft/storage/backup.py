@@ -47,8 +47,8 @@ async def take_backup(node: RaftNode, machine: ReplicatedStateMachine, execute: 
         raise CommandRefused(
             f"no snapshot was taken: {node.member.id} has no records or overrides{detail}"
         )
-    wall = node.clock.now().wall
-    saved_state = SavedState(machine.state, saved_wall=wall, guard_wall=machine.composed_wall)
+    now_wall = node.clock.now().wall
+    saved_state = SavedState(machine.state, saved_wall=now_wall, guard_wall=machine.composed_wall)
     return Backup(state_codec.to_bytes(saved_state), stale_reason)
 
 
@@ -65,10 +65,10 @@ async def _staleness_reason(node: RaftNode, execute: Execute) -> str | None:
             reply = await execute(ClusterCommand("barrier", (), "snapshot save"))
         except CommandRefused as refusal:
             return str(refusal).rstrip(".")
-        index = reply.values["index"]
-        assert isinstance(index, int)
+        barrier_index = reply.values["index"]
+        assert isinstance(barrier_index, int)
         reason = f"{node.member.id} did not catch up with the leader within {CONFIRM_TIMEOUT_S:g} s"
-        while node.member.applied_index < index:
+        while node.member.applied_index < barrier_index:
             await node.wait_event()
         return None
     return reason

@@ -30,7 +30,7 @@ from dnslb.model.state.stored_state import (
     Flaps,
     GuardMemory,
     HeldWithdrawals,
-    Member,
+    LbAddress,
     OwnedRRset,
     RecordDecisions,
     WithdrawalWindow,
@@ -76,14 +76,14 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
     published: int = 0
     """The number of addresses that were in DNS when the withdrawal limit's time window started."""
     base: dict[str, int] = {}
-    withdrawn: dict[Member, None] = {}
+    withdrawn: dict[LbAddress, None] = {}
     held: dict[RRsetKey, HeldWithdrawals | None] = {}
-    flaps: dict[Member, tuple[int, float | None, float] | None] = {}
+    flaps: dict[LbAddress, tuple[int, float | None, float] | None] = {}
     """The changed flap histories, as tuples in the field order of `StoredFlaps`."""
-    lost: dict[Member, float | None] = {}
+    lost: dict[LbAddress, float | None] = {}
     owned: dict[RRsetKey, OwnedRRset | None] = {}
     places: dict[str, str] = {}
-    kept_out: dict[Member, bool] = {}
+    kept_out: dict[LbAddress, bool] = {}
     """Changes to the set of withdrawn endpoints that need approval to be republished.
 
     True adds an endpoint to the set, and False removes it.
@@ -97,7 +97,7 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
         """
         old_guard, past_s = checkpoint.guard, self.anchor_age_s
         held_updates = {
-            key: one and replace(one, age_s=one.age_s - past_s) for key, one in self.held.items()
+            key: h and replace(h, age_s=h.age_s - past_s) for key, h in self.held.items()
         }
         flaps = {
             member: row
@@ -106,44 +106,44 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
             )
             for member, row in self.flaps.items()
         }
-        kept_out = old_guard.kept_out.difference(self.kept_out).union(
+        kept_out_members = old_guard.kept_out.difference(self.kept_out).union(
             member for member, is_kept in self.kept_out.items() if is_kept
         )
         loss_ages = {m: None if age_s is None else age_s - past_s for m, age_s in self.lost.items()}
         guard = GuardMemory(
-            self._window(old_guard.window),
+            self._updated_window(old_guard.window),
             _apply_changes(old_guard.held, held_updates),
             _apply_changes(old_guard.flaps, flaps),
             self.episodes,
             _apply_changes(old_guard.lost, loss_ages),
-            kept_out,
+            kept_out_members,
         )
         return RecordDecisions(self.owned, guard, *decode_places(self.places)).apply(checkpoint)
 
-    def _window(self, old: WithdrawalWindow | None) -> WithdrawalWindow | None:
+    def _updated_window(self, window: WithdrawalWindow | None) -> WithdrawalWindow | None:
         if self.window_age_s is None:
             return None
-        if old is None or self.anew:
-            old = WithdrawalWindow(self.window_age_s - self.anchor_age_s, {})
-        base = {**old.base, **self.base}
-        base.pop(_OTHER_BALANCERS_KEY, None)
-        other_count = self.published - sum(base.values())
+        if window is None or self.anew:
+            window = WithdrawalWindow(self.window_age_s - self.anchor_age_s, {})
+        base_counts = {**window.base, **self.base}
+        base_counts.pop(_OTHER_BALANCERS_KEY, None)
+        other_count = self.published - sum(base_counts.values())
         if other_count > 0:
-            base[_OTHER_BALANCERS_KEY] = other_count
-        return WithdrawalWindow(old.age_s, base, old.withdrawn | self.withdrawn.keys())
+            base_counts[_OTHER_BALANCERS_KEY] = other_count
+        return WithdrawalWindow(window.age_s, base_counts, window.withdrawn | self.withdrawn.keys())
 
-    def split(self, wall: float) -> Iterator[DecisionStep]:
-        """Split the diff into steps of at most `STEP_ITEMS_MAX` items, recorded at ``wall``."""
+    def split(self, now_wall: float) -> Iterator[DecisionStep]:
+        """Split the diff into steps of at most `STEP_ITEMS_MAX` items, recorded at ``now_wall``."""
         iterators = {name: iter(getattr(self, name).items()) for name in _MAPPING_FIELDS}
-        count = sum(len(getattr(self, name)) for name in _MAPPING_FIELDS)
+        item_count = sum(len(getattr(self, name)) for name in _MAPPING_FIELDS)
         step = self
-        for _ in range(0, max(1, count), STEP_ITEMS_MAX):
+        for _ in range(0, max(1, item_count), STEP_ITEMS_MAX):
             capacity, fields = STEP_ITEMS_MAX, {}
             for name, iterator in iterators.items():
                 fields[name] = dict(islice(iterator, capacity))
                 capacity -= len(fields[name])
             yield with_(step, **fields)
-            step = with_(self, since_wall=wall, anew=False)
+            step = with_(self, since_wall=now_wall, anew=False)
 
 
 _MAPPING_FIELDS = ("base", "withdrawn", "held", "flaps", "lost", "owned", "places", "kept_out")
@@ -157,14 +157,14 @@ def diff_decisions(record: RecordDecisions, old: GuardMemory, *, since_wall: flo
     """
     new_guard = record.guard
     shift_s = _anchor_age_s(old, new_guard)
-    flaps = _changes(old.flaps, new_guard.flaps, partial(_is_same_flaps, shift_s))
+    flaps = _diff_mappings(old.flaps, new_guard.flaps, partial(_is_same_flaps, shift_s))
     step = DecisionStep(
         since_wall,
         shift_s,
         new_guard.episodes,
-        held=_changes(old.held, new_guard.held, partial(_is_same_hold, shift_s)),
+        held=_diff_mappings(old.held, new_guard.held, partial(_is_same_hold, shift_s)),
         flaps={member: _to_row(history) for member, history in flaps.items()},
-        lost=_changes(old.lost, new_guard.lost, partial(_is_older, shift_s)),
+        lost=_diff_mappings(old.lost, new_guard.lost, partial(_has_aged_by, shift_s)),
         owned=dict(record.owned),
         places=_order_zone_locations(encode_places(record.places, record.naming)),
         kept_out=dict.fromkeys(old.kept_out - new_guard.kept_out, False)
@@ -179,46 +179,46 @@ def _with_window(
     """Return ``step`` with the changes to the withdrawal limit's time window."""
     if new is None:
         return with_(step, anew=True)
-    base = {lb: n for lb, n in new.base.items() if lb != _OTHER_BALANCERS_KEY}
+    counts = {lb: n for lb, n in new.base.items() if lb != _OTHER_BALANCERS_KEY}
     step = with_(step, window_age_s=new.age_s, published=sum(new.base.values()))
     if (
         old is None
-        or not _is_older(step.anchor_age_s, old.age_s, new.age_s)
+        or not _has_aged_by(step.anchor_age_s, old.age_s, new.age_s)
         or not old.withdrawn <= new.withdrawn
-        or not old.base.keys() - {_OTHER_BALANCERS_KEY} <= base.keys()
+        or not old.base.keys() - {_OTHER_BALANCERS_KEY} <= counts.keys()
     ):
         step, old = with_(step, anew=True), WithdrawalWindow(0.0, {})
-    base = {lb: n for lb, n in base.items() if old.base.get(lb) != n}
-    return with_(step, base=base, withdrawn=dict.fromkeys(new.withdrawn - old.withdrawn))
+    counts = {lb: n for lb, n in counts.items() if old.base.get(lb) != n}
+    return with_(step, base=counts, withdrawn=dict.fromkeys(new.withdrawn - old.withdrawn))
 
 
-def _anchor_age_s(old: GuardMemory, new: GuardMemory) -> float:
-    """Estimate the seconds since the reference time (the anchor) at which the ages in ``old`` were
+def _anchor_age_s(old_guard: GuardMemory, new_guard: GuardMemory) -> float:
+    """Estimate the seconds since the reference time (the anchor) at which the ages in ``old_guard`` were
     measured.
 
-    The estimate is the median increase of the ages that appear in both ``old`` and ``new``. A clock
-    would be less accurate, because decisions wait for varying times before they are proposed. If
-    the two states have no ages in common, the result is 0.
+    The estimate is the median increase of the ages that appear in both ``old_guard`` and
+    ``new_guard``. A clock would be less accurate, because decisions wait for varying times before
+    they are proposed. If the two states have no ages in common, the result is 0.
     """
-    increases = [
-        new.lost[member] - age_s
-        for member, age_s in islice(old.lost.items(), _SAMPLE_SIZE)
-        if member in new.lost
+    age_increases = [
+        new_guard.lost[member] - age_s
+        for member, age_s in islice(old_guard.lost.items(), _SAMPLE_SIZE)
+        if member in new_guard.lost
     ]
-    increases += [
-        new.flaps[member].changed_age_s - flaps.changed_age_s
-        for member, flaps in islice(old.flaps.items(), _SAMPLE_SIZE)
-        if member in new.flaps
+    age_increases += [
+        new_guard.flaps[member].changed_age_s - flaps.changed_age_s
+        for member, flaps in islice(old_guard.flaps.items(), _SAMPLE_SIZE)
+        if member in new_guard.flaps
     ]
-    increases += [
-        new.held[key].age_s - hold.age_s
-        for key, hold in islice(old.held.items(), _SAMPLE_SIZE)
-        if key in new.held
+    age_increases += [
+        new_guard.held[key].age_s - hold.age_s
+        for key, hold in islice(old_guard.held.items(), _SAMPLE_SIZE)
+        if key in new_guard.held
     ]
-    if old.window and new.window:
-        increases.append(new.window.age_s - old.window.age_s)
+    if old_guard.window and new_guard.window:
+        age_increases.append(new_guard.window.age_s - old_guard.window.age_s)
     # The low median. Importing `statistics` for it would take 0.3 MB.
-    return sorted(increases)[(len(increases) - 1) // 2] if increases else 0.0
+    return sorted(age_increases)[(len(age_increases) - 1) // 2] if age_increases else 0.0
 
 
 def _order_zone_locations(locations: Mapping[str, str]) -> dict[str, str]:
@@ -238,10 +238,10 @@ def _order_zone_locations(locations: Mapping[str, str]) -> dict[str, str]:
     return dict(sorted(locations.items(), key=rank))
 
 
-def _is_older(by_s: float, before_s: float | None, after_s: float | None) -> bool:
-    if before_s is None or after_s is None:
-        return before_s is after_s
-    return -AGE_TOLERANCE_S <= before_s + by_s - after_s <= AGE_TOLERANCE_S
+def _has_aged_by(by_s: float, old_age_s: float | None, new_age_s: float | None) -> bool:
+    if old_age_s is None or new_age_s is None:
+        return old_age_s is new_age_s
+    return -AGE_TOLERANCE_S <= old_age_s + by_s - new_age_s <= AGE_TOLERANCE_S
 
 
 def _to_row(flaps: Flaps | None) -> tuple[int, float | None, float] | None:
@@ -250,32 +250,32 @@ def _to_row(flaps: Flaps | None) -> tuple[int, float | None, float] | None:
     return encode_flaps(flaps).count, flaps.returned_age_s, flaps.changed_age_s
 
 
-def _is_same_hold(shift_s: float, old: HeldWithdrawals, new: HeldWithdrawals) -> bool:
-    is_same = (old.episode, old.addresses) == (new.episode, new.addresses)
-    return is_same and _is_older(shift_s, old.age_s, new.age_s)
+def _is_same_hold(shift_s: float, old_hold: HeldWithdrawals, new_hold: HeldWithdrawals) -> bool:
+    is_same = (old_hold.episode, old_hold.addresses) == (new_hold.episode, new_hold.addresses)
+    return is_same and _has_aged_by(shift_s, old_hold.age_s, new_hold.age_s)
 
 
-def _is_same_flaps(shift_s: float, old: Flaps, new: Flaps) -> bool:
+def _is_same_flaps(shift_s: float, old_flaps: Flaps, new_flaps: Flaps) -> bool:
     return (
-        (old.count, old.failures) == (new.count, new.failures)
-        and _is_older(shift_s, old.changed_age_s, new.changed_age_s)
-        and _is_older(shift_s, old.returned_age_s, new.returned_age_s)
+        (old_flaps.count, old_flaps.failures) == (new_flaps.count, new_flaps.failures)
+        and _has_aged_by(shift_s, old_flaps.changed_age_s, new_flaps.changed_age_s)
+        and _has_aged_by(shift_s, old_flaps.returned_age_s, new_flaps.returned_age_s)
     )
 
 
-def _changes(
+def _diff_mappings(
     old: Mapping[Any, _Value], new: Mapping[Any, _Value], is_same: Callable[[_Value, _Value], bool]
 ) -> dict[Any, _Value | None]:
     """Return None for each removed key, followed by the new and changed items."""
-    updates = {key: one for key, one in new.items() if key not in old or not is_same(old[key], one)}
+    updates = {key: v for key, v in new.items() if key not in old or not is_same(old[key], v)}
     return {key: None for key in old if key not in new} | updates
 
 
 def _apply_changes(base: Mapping[Any, Any], changes: Mapping[Any, Any]) -> Mapping[Any, Any]:
     if not changes:
         return base
-    merged = {**base, **changes}
+    merged_mapping = {**base, **changes}
     for key, value in changes.items():
         if value is None:
-            del merged[key]
-    return merged
+            del merged_mapping[key]
+    return merged_mapping

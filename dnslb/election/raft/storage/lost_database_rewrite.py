@@ -51,7 +51,7 @@ class MemberFiles:
         backup_path = self._store.rewrite(log.hard_state, tuple(log.entries), log.snapshot)
         # If the directory was moved away, it is now a stale copy. Announce a new run id, so that
         # the other members reject any process that is started on that copy.
-        self._node.renew_run()
+        self._node.renew_run_id()
         return backup_path
 
 
@@ -64,7 +64,7 @@ async def hand_over_on_directory_conflict(
     """
     while True:
         await trio.sleep_until(next_tick(CHECK_INTERVAL_S))
-        if monitor.is_taken and node.member.role == "leader":
+        if monitor.is_locked_by_other and node.member.role == "leader":
             # If no member can take over, the state directory alert stays active and the loop
             # retries.
             with contextlib.suppress(CommandRefused):

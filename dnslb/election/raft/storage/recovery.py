@@ -21,8 +21,8 @@ from dnslb.election.raft.consensus.log import (
     RaftSnapshot,
     WriteBatch,
     bootstrap_entry,
-    configuration_change,
     configuration_command,
+    decode_config_command,
 )
 from dnslb.election.raft.storage.state_machine import DELTA_VERSION, ReplicatedStateMachine
 from dnslb.election.state_codec import SavedState
@@ -64,7 +64,7 @@ def inspect_lost_cluster(log: RaftLog, member_id: str) -> LostCluster:
             "cluster, start it with --raft-bootstrap."
         )
     servers_by_id: dict[str, RaftServer] = {}
-    for configuration in _configurations(log):
+    for configuration in _current_configurations(log):
         servers_by_id |= {server.id: server for server in configuration.members}
     survivor = servers_by_id.pop(member_id, None)
     if survivor is None:
@@ -91,10 +91,10 @@ def inspect_lost_cluster(log: RaftLog, member_id: str) -> LostCluster:
     )
 
 
-def _configurations(log: RaftLog) -> list[RaftConfiguration]:
+def _current_configurations(log: RaftLog) -> list[RaftConfiguration]:
     """Return the latest committed configuration, followed by all later ones."""
     commit = log.hard_state.commit
-    changes = (configuration_change(one.command) for one in log.entries if one.position > commit)
+    changes = (decode_config_command(e.command) for e in log.entries if e.position > commit)
     _, committed_config = log.configuration_at(commit)
     return [committed_config, *(change.new for change in changes if change is not None)]
 
@@ -134,17 +134,17 @@ def recover_cluster(
     )
 
 
-def restore(saved: SavedState, server: RaftServer, *, cluster_id: str, epoch: int) -> WriteBatch:
+def restore(backup: SavedState, server: RaftServer, *, cluster_id: str, epoch: int) -> WriteBatch:
     """Return the write batch that restores a backup into an empty directory.
 
     ``server`` becomes the only voter of a new cluster. Its incarnation and ``cluster_id`` must be
     new random hexadecimal strings.
     """
-    checkpoint = saved.state.checkpoint
+    checkpoint = backup.state.checkpoint
     zones = {rrset.zone for rrset in checkpoint.owned.values()} | checkpoint.places.keys()
     machine = ReplicatedStateMachine()
-    machine.state, machine.marked_zones = saved.state, frozenset(zones)
-    machine.version_in_use, machine.composed_wall = DELTA_VERSION, saved.guard_wall
+    machine.state, machine.marked_zones = backup.state, frozenset(zones)
+    machine.version_in_use, machine.composed_wall = DELTA_VERSION, backup.guard_wall
     configuration = RaftConfiguration(cluster_id, epoch, (server,))
     entry = bootstrap_entry(configuration)
     index = entry.position
@@ -160,6 +160,6 @@ def restore(saved: SavedState, server: RaftServer, *, cluster_id: str, epoch: in
 
 def _strip_configuration(entry: RaftEntry) -> RaftEntry:
     """Replace a configuration entry with a no-op, so that all other entries keep their indexes."""
-    if configuration_change(entry.command) is None:
+    if decode_config_command(entry.command) is None:
         return entry
     return RaftEntry(NO_OP, entry.position, entry.term)

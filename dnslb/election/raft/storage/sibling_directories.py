@@ -46,17 +46,17 @@ def sibling_members(raft_dir: Path) -> Iterator[SiblingMember]:
 
 def _read_sibling(directory: Path) -> SiblingMember | None:
     try:
-        used_at = max(path.stat().st_mtime for path in directory.glob(f"{DATABASE_NAME}*"))
+        modified_at = max(path.stat().st_mtime for path in directory.glob(f"{DATABASE_NAME}*"))
         with tempfile.TemporaryDirectory() as temp_dir:
             copy_store(directory, Path(temp_dir))
             log = RaftLog(SqliteStore(Path(temp_dir)))
             log.close()
     except (OSError, ValueError, StoreError, RaftInvariantError):
         return None
-    member = log.configuration.find(directory.name)
+    member = log.configuration.member(directory.name)
     if member is None or member.incarnation != log.incarnation:
         return None
-    return SiblingMember(member.id, member.address, directory, used_at)
+    return SiblingMember(member.id, member.address, directory, modified_at)
 
 
 @cache
@@ -74,5 +74,5 @@ def last_stopped_sibling(directory: Path) -> SiblingMember | None:
 
     It may be this member under an earlier name.
     """
-    found = [entry for entry in sibling_members(directory.parent) if not is_in_use(entry.directory)]
-    return max(found, key=lambda sibling: sibling.modified_at, default=None)
+    peers = [entry for entry in sibling_members(directory.parent) if not is_in_use(entry.directory)]
+    return max(peers, key=lambda sibling: sibling.modified_at, default=None)

@@ -29,7 +29,7 @@ from dnslb.election.raft.consensus.log import (
     StoredMember,
     WriteBatch,
 )
-from dnslb.election.state_directory import REPLACED_SUFFIX, FileStamp, open_for_owner, stamp_at
+from dnslb.election.state_directory import REPLACED_SUFFIX, FileStamp, open_and_chown, read_stamp
 from dnslb.errors import StoreError
 from dnslb.net.system.file_io_timeouts import sync_directory
 from dnslb.net.system.path_checks import exists, is_file
@@ -100,11 +100,11 @@ class SqliteStore:
         _make_file(self.path)
         try:
             self._database = sqlite3.connect(self.path, timeout=0, isolation_level=None)
-        except sqlite3.Error as e:
-            raise StoreError(f"The Raft store {self.path} cannot be opened: {e}.") from e
+        except sqlite3.Error as error:
+            raise StoreError(f"The Raft store {self.path} cannot be opened: {error}.") from error
         try:
-            self._prepare()
-            self._stored_member = self._read()
+            self._initialize_database()
+            self._stored_member = self._read_member()
         except BaseException:
             self._database.close()
             raise
@@ -122,23 +122,23 @@ class SqliteStore:
 
     # ------------------------------------------------------------------------------- opening
 
-    def _prepare(self) -> None:
+    def _initialize_database(self) -> None:
         with self._translate_read_errors():
             execute = self._database.execute
             execute("pragma locking_mode = exclusive")
-            [mode] = execute("pragma journal_mode = wal").fetchone()
-            if mode != "wal":
+            [journal_mode] = execute("pragma journal_mode = wal").fetchone()
+            if journal_mode != "wal":
                 raise StoreError(
                     f"The Raft store {self.path} is on a file system that does not support "
-                    f"SQLite's write-ahead log (journal mode {mode}). Set --raft-dir to a "
+                    f"SQLite's write-ahead log (journal mode {journal_mode}). Set --raft-dir to a "
                     "directory on another file system."
                 )
             execute("pragma synchronous = full")
             execute("pragma cell_size_check = on")
             execute("begin exclusive")
             [application_id] = execute("pragma application_id").fetchone()
-            [tables] = execute("select count(*) from sqlite_schema").fetchone()
-            if (application_id, tables) == (0, 0):
+            [table_count] = execute("select count(*) from sqlite_schema").fetchone()
+            if (application_id, table_count) == (0, 0):
                 for statement in filter(str.strip, _SCHEMA.split(";")):
                     execute(statement)
                 execute(f"pragma application_id = {APPLICATION_ID}")
@@ -152,7 +152,7 @@ class SqliteStore:
                     execute(statement)
             execute("commit")
 
-    def _read(self) -> StoredMember:
+    def _read_member(self) -> StoredMember:
         with self._translate_read_errors():
             execute = self._database.execute
             [version] = execute("pragma user_version").fetchone()
@@ -165,7 +165,7 @@ class SqliteStore:
             if integrity != "ok":
                 raise self._corruption_error(integrity)
             rows = execute("select content, digest from facts").fetchall()
-            content = _hard_state_decoder.decode(self._verified_content(rows, "facts") or b"")
+            state_row = _hard_state_decoder.decode(self._verified_content(rows, "facts") or b"")
             rows = execute("select content, digest from snapshot").fetchall()
             snapshot_bytes = self._verified_content(rows, "snapshot")
             snapshot = None if snapshot_bytes is None else _snapshot_decoder.decode(snapshot_bytes)
@@ -178,11 +178,11 @@ class SqliteStore:
                 entries.append(RaftEntry(command, index, term))
             accepted_runs = self._read_runs()
             stored_member = StoredMember(
-                content.incarnation, content.facts, tuple(entries), snapshot, accepted_runs
+                state_row.incarnation, state_row.facts, tuple(entries), snapshot, accepted_runs
             )
             if (reason := _find_inconsistency(stored_member)) is not None:
                 raise self._corruption_error(reason)
-            self._incarnation = content.incarnation
+            self._incarnation = state_row.incarnation
             self._oldest_index = entries[0].position if entries else 0
             return stored_member
 
@@ -191,14 +191,14 @@ class SqliteStore:
         execute = self._database.execute
         accepted_runs = {}
         self._run_ids: set[str] = set()
-        for run, digest in execute("select run, digest from runs"):
-            if _digest(run) != digest:
+        for run_id, digest in execute("select run, digest from runs"):
+            if _digest(run_id) != digest:
                 raise self._corruption_error("checksum mismatch in the run ids")
-            self._run_ids.add(run)
-        for member, incarnation, run, digest in execute("select * from accepted"):
-            if _digest(member, incarnation, run) != digest:
+            self._run_ids.add(run_id)
+        for member, incarnation, run_id, digest in execute("select * from accepted"):
+            if _digest(member, incarnation, run_id) != digest:
                 raise self._corruption_error("checksum mismatch in the run ids of other members")
-            accepted_runs[member] = AcceptedRun(incarnation, run)
+            accepted_runs[member] = AcceptedRun(incarnation, run_id)
         return accepted_runs
 
     def _verified_content(self, rows: list[tuple[bytes, int]], table: str) -> bytes | None:
@@ -215,15 +215,15 @@ class SqliteStore:
     def _translate_read_errors(self) -> Iterator[None]:
         try:
             yield
-        except sqlite3.OperationalError as e:
-            if e.sqlite_errorcode in (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED):
+        except sqlite3.OperationalError as error:
+            if error.sqlite_errorcode in (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED):
                 raise StoreError(
                     f"The Raft store {self.path} is in use by another process; stop that dnslb "
                     "first."
-                ) from e
-            raise StoreError(f"The Raft store {self.path} cannot be opened: {e}.") from e
-        except (sqlite3.Error, msgspec.MsgspecError, ValueError, TypeError) as e:
-            raise self._corruption_error(str(e)) from e
+                ) from error
+            raise StoreError(f"The Raft store {self.path} cannot be opened: {error}.") from error
+        except (sqlite3.Error, msgspec.MsgspecError, ValueError, TypeError) as error:
+            raise self._corruption_error(str(error)) from error
 
     def _corruption_error(self, reason: str) -> StoreError:
         return StoreError(f"The Raft store {self.path} is damaged: {reason}. {_recovery_advice()}")
@@ -234,7 +234,7 @@ class SqliteStore:
     # ----------------------------------------------------------------- files that have vanished
 
     def _read_stamps(self) -> tuple[FileStamp | None, FileStamp | None]:
-        return stamp_at(self.path), stamp_at(Path(f"{self.path}-wal"))
+        return read_stamp(self.path), read_stamp(Path(f"{self.path}-wal"))
 
     def is_in_place(self) -> bool:
         """Return whether the path still holds the open database, unmodified by others."""
@@ -242,7 +242,7 @@ class SqliteStore:
 
     def is_replaced(self) -> bool:
         """Return whether a different database file is now at the path."""
-        return stamp_at(self.path) is not None and not self.is_in_place()
+        return read_stamp(self.path) is not None and not self.is_in_place()
 
     def rewrite(
         self, hard_state: HardState, entries: tuple[RaftEntry, ...], snapshot: RaftSnapshot | None
@@ -254,16 +254,16 @@ class SqliteStore:
         failure; the open database then stays in use, unless the new one is already in place.
         """
         first_index = entries[0].position
-        content = WriteBatch(
+        batch = WriteBatch(
             first_index, first_index, entries, hard_state, snapshot, self._incarnation,
             tuple(self._run_ids), self._accepted_runs,
         )  # fmt: skip
         directory = self.path.parent
         try:
             with tempfile.TemporaryDirectory(prefix=".rewrite-", dir=directory) as temp_dir:
-                os.close(open_for_owner(Path(temp_dir), os.O_RDONLY | os.O_DIRECTORY))
+                os.close(open_and_chown(Path(temp_dir), os.O_RDONLY | os.O_DIRECTORY))
                 with contextlib.closing(SqliteStore(Path(temp_dir))) as new_store:
-                    new_store.commit(content)
+                    new_store.commit(batch)
                 if exists(Path(f"{new_store.path}-wal")):
                     # A leftover WAL file is the only sign that closing failed to merge it into the
                     # database.
@@ -274,8 +274,8 @@ class SqliteStore:
                 backup_path = _move_database_to_backup(self.path)
                 os.rename(new_store.path, self.path)
             sync_directory(directory)
-        except OSError as e:
-            raise StoreError(f"{self.path} cannot be written: {e.strerror}.") from e
+        except OSError as error:
+            raise StoreError(f"{self.path} cannot be written: {error.strerror}.") from error
         # SQLite detects that its file has moved, so closing it does not touch the new database.
         self._database.close()
         self._fatal_error = "it could not be opened after it was rewritten"
@@ -295,10 +295,10 @@ class SqliteStore:
         try:
             execute("begin immediate")
             if batch.snapshot is not None:
-                content = _encode(batch.snapshot)
+                snapshot_bytes = _encode(batch.snapshot)
                 execute(
                     "insert or replace into snapshot values (1, ?, ?)",
-                    (content, zlib.crc32(content)),
+                    (snapshot_bytes, zlib.crc32(snapshot_bytes)),
                 )
             execute("delete from log where position >= ?", (batch.rewrite_from,))
             oldest_index = self._delete_compacted(batch.first)
@@ -324,14 +324,14 @@ class SqliteStore:
             self._run_ids.update(batch.run_ids)
             self._accepted_runs.update(batch.accepted_runs)
             self._note_own_write()
-        except sqlite3.Error as e:
-            self._fatal_error = str(e)
+        except sqlite3.Error as error:
+            self._fatal_error = str(error)
             with contextlib.suppress(sqlite3.Error):
                 execute("rollback")
             raise StoreError(
-                f"The Raft store {self.path} cannot be written: {e}; the change was not "
+                f"The Raft store {self.path} cannot be written: {error}; the change was not "
                 "applied. Free up space or fix the disk, then restart dnslb."
-            ) from e
+            ) from error
 
     def _note_own_write(self) -> None:
         """Remember the database files' metadata after our own write, so that external changes can
@@ -354,13 +354,13 @@ class SqliteStore:
         if self._oldest_index >= first_index:
             return self._oldest_index
         execute = self._database.execute
-        size, end_index = 0, first_index
+        total_bytes, end_index = 0, first_index
         query = "select position, length(command) from log where position < ? order by position"
         for position, length in execute(
             f"{query} limit {DELETE_ENTRIES_MAX}", (first_index,)
         ).fetchall():
-            size, end_index = size + length, position + 1
-            if size >= DELETE_BYTES_MAX:
+            total_bytes, end_index = total_bytes + length, position + 1
+            if total_bytes >= DELETE_BYTES_MAX:
                 break
         execute("delete from log where position < ?", (end_index,))
         return end_index
@@ -372,7 +372,7 @@ class SqliteStore:
         )
 
 
-def why_no_store(directory: Path) -> str | None:
+def missing_store_reason(directory: Path) -> str | None:
     """Return why the directory is not a Raft member's state directory, without modifying it.
 
     Return None if it holds a member's state, or if only opening the store would tell.
@@ -405,8 +405,8 @@ def copy_store(directory: Path, destination: Path) -> None:
                 shutil.copyfile(path, destination / path.name)
             if _file_versions(paths) == initial_versions:
                 return
-    except OSError as e:
-        raise StoreError(f"The Raft store {paths[0]} cannot be copied: {e.strerror}.") from e
+    except OSError as err:
+        raise StoreError(f"The Raft store {paths[0]} cannot be copied: {err.strerror}.") from err
     raise StoreError(
         f"The Raft store {paths[0]} kept changing while it was being copied; try again."
     )
@@ -417,8 +417,8 @@ def _file_versions(paths: list[Path]) -> dict[Path, tuple[int, int, int]]:
     versions = {}
     for path in paths:
         with contextlib.suppress(FileNotFoundError):
-            status = path.stat()
-            versions[path] = (status.st_ino, status.st_size, status.st_mtime_ns)
+            file_stat = path.stat()
+            versions[path] = (file_stat.st_ino, file_stat.st_size, file_stat.st_mtime_ns)
     return versions
 
 
@@ -440,10 +440,10 @@ def _move_database_to_backup(path: Path) -> Path | None:
 def _make_file(path: Path) -> None:
     """Create the file if it is missing, with mode 0600, and sync its directory entry."""
     try:
-        os.close(open_for_owner(path, os.O_RDWR | os.O_CREAT))
+        os.close(open_and_chown(path, os.O_RDWR | os.O_CREAT))
         sync_directory(path.parent)
-    except OSError as e:
-        raise StoreError(f"The Raft store {path} cannot be created: {e.strerror}.") from e
+    except OSError as error:
+        raise StoreError(f"The Raft store {path} cannot be created: {error.strerror}.") from error
 
 
 def _entry_digest(index: int, term: int, command: bytes) -> int:

@@ -103,8 +103,8 @@ class CommandPart(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
 
 ReplicatedChange = StateChange | RecordMarkers | DecisionStep | CommandPart
 
-_Encoded = ReplicatedChange | StoredDecisions | StoredSettlement
-_KINDS: dict[str, type[_Encoded]] = {
+_WireChange = ReplicatedChange | StoredDecisions | StoredSettlement
+_TYPES: dict[str, type[_WireChange]] = {
     "approve": Approve,
     "clear-overrides": ClearOverrides,
     "clear-pauses": ClearPauses,
@@ -142,9 +142,9 @@ _MIN_VERSION_BY_KIND = {
 }
 """The command version that introduced each kind of command; 1 for those not listed."""
 PART_BYTES_MAX = 256 * 1024
-_NAMES = {kind: name for name, kind in _KINDS.items()}
+_NAMES = {change_type: name for name, change_type in _TYPES.items()}
 _encode = msgspec.msgpack.Encoder().encode
-_decoders = {name: msgspec.msgpack.Decoder(kind).decode for name, kind in _KINDS.items()}
+_decoders = {name: msgspec.msgpack.Decoder(wire_type).decode for name, wire_type in _TYPES.items()}
 
 
 class _Command(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
@@ -164,11 +164,11 @@ class _Snapshot(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     anchor_age_s: float = 0.0
 
 
-_command = msgspec.msgpack.Decoder(_Command).decode
-_snapshot = msgspec.msgpack.Decoder(_Snapshot).decode
+_decode_command = msgspec.msgpack.Decoder(_Command).decode
+_decode_snapshot = msgspec.msgpack.Decoder(_Snapshot).decode
 
 
-def _encode_change(change: ReplicatedChange) -> _Encoded:
+def _encode_change(change: ReplicatedChange) -> _WireChange:
     """Convert a change to the older encoding, so that members on earlier releases can read it."""
     match change:
         case RecordAutoChecks():
@@ -189,7 +189,7 @@ def _encode_change(change: ReplicatedChange) -> _Encoded:
             return change
 
 
-def _decode_change(change: _Encoded) -> tuple[ReplicatedChange, ...]:
+def _decode_change(change: _WireChange) -> tuple[ReplicatedChange, ...]:
     """Undo `_encode_change`."""
     match change:
         case RecordDiscovered() if checks := decode_auto_checks(change.found):
@@ -209,7 +209,7 @@ def _decode_change(change: _Encoded) -> tuple[ReplicatedChange, ...]:
         case SetOverrides():
             return (SetOverrides(tuple(map(decode_override, change.overrides))),)
         case ClearOverrides():
-            return (ClearOverrides(tuple((lb, decode_subject(one)) for lb, one in change.keys)),)
+            return (ClearOverrides(tuple((lb, decode_subject(key)) for lb, key in change.keys)),)
         case _:
             return (change,)
 
@@ -233,10 +233,10 @@ def without_new_fields(changes: tuple[ReplicatedChange, ...]) -> tuple[Replicate
     This lets the cluster keep recording decisions during a rolling upgrade.
     """
     return tuple(
-        replace(one, places={}, naming={}, guard=replace(one.guard, lost={}, kept_out=frozenset()))
-        if isinstance(one, RecordDecisions)
-        else one
-        for one in changes
+        replace(c, places={}, naming={}, guard=replace(c.guard, lost={}, kept_out=frozenset()))
+        if isinstance(c, RecordDecisions)
+        else c
+        for c in changes
     )
 
 
@@ -279,43 +279,43 @@ guard's state.
 
 
 def _fits_in_entry(value: RecordDecisions | GuardMemory, reserved_bytes: int = 1024) -> bool:
-    encoded = encode_guard(value) if isinstance(value, GuardMemory) else encode_decisions(value)
-    return len(_encode(encoded)) <= COMMAND_BYTES_MAX - reserved_bytes
+    wire_value = encode_guard(value) if isinstance(value, GuardMemory) else encode_decisions(value)
+    return len(_encode(wire_value)) <= COMMAND_BYTES_MAX - reserved_bytes
 
 
-def to_bytes(changes: tuple[ReplicatedChange, ...], *, proposer: str, wall: float) -> bytes:
-    """Encode changes as a command from the process with nonce ``proposer``, at wall time ``wall``.
+def to_bytes(changes: tuple[ReplicatedChange, ...], *, proposer: str, now_wall: float) -> bytes:
+    """Encode changes as a command from the process with nonce ``proposer``, at wall time ``now_wall``.
 
     Raises `StoreError` if the command would not decode to the same changes.
     """
     try:
         sent = map(_encode_change, changes)
         named_changes = [(_NAMES[type(change)], msgspec.Raw(_encode(change))) for change in sent]
-        data = _encode(_Command(proposer, wall, named_changes))
+        data = _encode(_Command(proposer, now_wall, named_changes))
         if from_bytes(data)[2] != changes:
             raise StoreError(
                 "The change was not saved because of an internal encoding error; please "
                 "report this bug."
             )
-    except (InvalidValue, msgspec.MsgspecError, TypeError, ValueError, OverflowError) as e:
-        raise StoreError(f"The change cannot be replicated: {e}.") from e
+    except (InvalidValue, msgspec.MsgspecError, TypeError, ValueError, OverflowError) as error:
+        raise StoreError(f"The change cannot be replicated: {error}.") from error
     return data
 
 
-def split_command(data: bytes, *, by: str, wall: float) -> tuple[bytes, ...]:
+def split_command(data: bytes, *, nonce: str, wall: float) -> tuple[bytes, ...]:
     """Split an encoded command into `CommandPart` commands if it is too large for one entry."""
     if len(data) <= PART_BYTES_MAX:
         return (data,)
     pieces = [data[start : start + PART_BYTES_MAX] for start in range(0, len(data), PART_BYTES_MAX)]
     parts = (CommandPart(number, len(pieces), piece) for number, piece in enumerate(pieces, 1))
-    return tuple(_encode(_Command(by, wall, [("part", msgspec.Raw(_encode(p)))])) for p in parts)
+    return tuple(_encode(_Command(nonce, wall, [("part", msgspec.Raw(_encode(p)))])) for p in parts)
 
 
 def from_bytes(data: bytes) -> tuple[str, float, tuple[ReplicatedChange, ...]]:
     """Decode a command into (proposer's nonce, wall time, changes). Raises `InvalidValue`."""
     try:
-        command = _command(data)
-        wire_changes = [_decoders[name](bytes(raw)) for name, raw in command.changes]
+        command = _decode_command(data)
+        wire_changes = [_decoders[name](bytes(payload)) for name, payload in command.changes]
         changes = tuple(item for change in wire_changes for item in _decode_change(change))
     except (msgspec.MsgspecError, ValueError, KeyError, RecursionError) as e:
         raise InvalidValue(f"invalid command (supported version: {COMMAND_VERSION}): {e}") from e
@@ -352,7 +352,7 @@ class ReplicatedStateMachine:
         received so far are dropped.
         """
         earlier_parts, self._parts = self._parts, ()
-        proposer, wall, changes = from_bytes(data)
+        proposer, proposed_wall, changes = from_bytes(data)
         if len(changes) == 1 and isinstance(part := changes[0], CommandPart):
             self.version_in_use = max(self.version_in_use, version_needed(changes))
             parts = (*earlier_parts, part) if part.number > 1 else (part,)
@@ -364,7 +364,7 @@ class ReplicatedStateMachine:
             if part.number < part.count:
                 self._parts = parts
                 return self.state
-            proposer, wall, changes = from_bytes(b"".join(piece.data for piece in parts))
+            proposer, proposed_wall, changes = from_bytes(b"".join(piece.data for piece in parts))
         state, marked_zones, has_decisions = self.state, self.marked_zones, False
         anchor_age_s = self.anchor_age_s
         for change in changes:
@@ -392,7 +392,7 @@ class ReplicatedStateMachine:
         self.proposer = proposer
         if has_decisions:
             self.decision_count += 1
-            self.composed_wall, self.anchor_age_s = wall, anchor_age_s
+            self.composed_wall, self.anchor_age_s = proposed_wall, anchor_age_s
         return state
 
     def as_diff(self, record: RecordDecisions) -> DecisionStep:
@@ -402,16 +402,16 @@ class ReplicatedStateMachine:
     def save(self) -> Callable[[], bytes]:
         # These values are immutable, so another thread can safely encode them.
         saved_state = SavedState(self.state, guard_wall=self.composed_wall)
-        marked, version = self.marked_zones, self.version_in_use
+        zones, version = self.marked_zones, self.version_in_use
         # Older releases cannot read a snapshot with these two newer fields, so omit them until the
         # cluster has used a command version above 2.
-        new = (self._parts, self.anchor_age_s) if version > 2 else ()
-        return lambda: _encode((state_codec.to_bytes(saved_state), sorted(marked), version, *new))
+        tail = (self._parts, self.anchor_age_s) if version > 2 else ()
+        return lambda: _encode((state_codec.to_bytes(saved_state), sorted(zones), version, *tail))
 
     def load(self, state: bytes) -> None:
         """Replace the state with that of a snapshot. Raises `StoreError` if it is unreadable."""
         try:
-            snapshot = _snapshot(state)
+            snapshot = _decode_snapshot(state)
         except (msgspec.MsgspecError, ValueError, RecursionError) as e:
             raise StoreError(f"The snapshot of the replicated state cannot be read: {e}.") from e
         saved_state = state_codec.from_bytes(snapshot.saved, "The snapshot of the replicated state")
@@ -435,10 +435,10 @@ class RaftStateStore:
         self._node = node
         self._machine = machine
         self._nonce = nonce
-        self._publish: PublishState | None = None
+        self._publish_state: PublishState | None = None
         self._seen_version = 0
-        self._lost_track = False
-        self._composed = 0
+        self._has_unknown_outcome = False
+        self._seen_count = 0
         self._composed_boot = 0.0
         self._start_wall = node.clock.now().wall
         self._update_guard_age()
@@ -452,9 +452,9 @@ class RaftStateStore:
         later is taken to be new, because the leader's clock may differ from ours.
         """
         machine = self._machine
-        if machine.decision_count == self._composed:
+        if machine.decision_count == self._seen_count:
             return
-        self._composed = machine.decision_count
+        self._seen_count = machine.decision_count
         now = self._node.clock.now()
         age_s = 0.0
         if 0 < machine.composed_wall < self._start_wall:
@@ -464,7 +464,7 @@ class RaftStateStore:
     @property
     def _guard_age_s(self) -> float:
         return (
-            max(0.0, self._node.clock.now().boot - self._composed_boot) if self._composed else 0.0
+            max(0.0, self._node.clock.now().boot - self._composed_boot) if self._seen_count else 0.0
         )
 
     # -------------------------------------------------------------------------------- publishing
@@ -477,14 +477,14 @@ class RaftStateStore:
         """
         self._update_guard_age()
         machine = self._machine
-        if machine.version == self._seen_version or self._publish is None:
+        if machine.version == self._seen_version or self._publish_state is None:
             return
         self._seen_version = machine.version
-        if machine.proposer != self._nonce or self._lost_track:
-            self._publish(machine.state, self._guard_age_s)
+        if machine.proposer != self._nonce or self._has_unknown_outcome:
+            self._publish_state(machine.state, self._guard_age_s)
 
     async def run(self, publish_state: PublishState) -> None:
-        self._publish = publish_state
+        self._publish_state = publish_state
         self._seen_version = self._machine.version
         publish_state(self._machine.state, self._guard_age_s)
         await trio.sleep_forever()
@@ -517,36 +517,36 @@ class RaftStateStore:
                 "Auto-detected checks cannot be saved, because the dnslb version on "
                 f"{', '.join(older_members)} is too old to support them: upgrade dnslb there."
             )
-        wall = self._node.clock.now().wall
-        for step in self._to_commands(changes, wall):
-            result = await self._commit_command(step, wall)
+        now_wall = self._node.clock.now().wall
+        for command_changes in self._to_commands(changes, now_wall):
+            result = await self._commit_command(command_changes, now_wall)
         return result
 
     def _to_commands(
-        self, changes: tuple[ReplicatedChange, ...], wall: float
+        self, changes: tuple[ReplicatedChange, ...], now_wall: float
     ) -> Iterable[tuple[ReplicatedChange, ...]]:
         """Convert the changes into a sequence of commands that all members support."""
         machine = self._machine
         if self._node.members_lacking_version(DELTA_VERSION, machine.version_in_use):
             return commands_for_older_members(changes)
         if len(changes) == 1 and isinstance(changes[0], RecordDecisions):
-            return ((step,) for step in machine.as_diff(changes[0]).split(wall))
+            return ((step,) for step in machine.as_diff(changes[0]).split(now_wall))
         return (changes,)
 
     async def _commit_command(
-        self, changes: tuple[ReplicatedChange, ...], wall: float
+        self, changes: tuple[ReplicatedChange, ...], now_wall: float
     ) -> ProposalResult:
         if not self._node.member.is_ready:
             raise StoreError("This member is not the leader, so nothing was changed.")
-        due = self._machine.state.operator.revision + 1
-        if any(isinstance(change, CommandRecord) and change.revision != due for change in changes):
+        rev = self._machine.state.operator.revision + 1
+        if any(isinstance(change, CommandRecord) and change.revision != rev for change in changes):
             # The command was validated in an earlier term, and another leader has run since.
             raise StoreError("The leader changed in the meantime, so nothing was changed.")
         proposer, base_version = self._nonce, max(self._machine.version_in_use, BASELINE_VERSION)
-        parts: tuple[bytes, ...] = (to_bytes(changes, proposer=proposer, wall=wall),)
+        parts: tuple[bytes, ...] = (to_bytes(changes, proposer=proposer, now_wall=now_wall),)
         version = version_needed(changes)
         if not self._node.members_lacking_version(DELTA_VERSION, base_version):
-            parts = split_command(parts[0], by=proposer, wall=wall)
+            parts = split_command(parts[0], nonce=proposer, wall=now_wall)
             version = version if len(parts) == 1 else DELTA_VERSION
         try:
             result = await await_outcome(
@@ -555,7 +555,7 @@ class RaftStateStore:
         except CommandRefused as error:
             raise StoreError(f"Nothing was changed: {error}") from error
         if result is None:
-            self._lost_track = True
+            self._has_unknown_outcome = True
             raise StoreUncertain(
                 "Leadership was lost before the change was committed: it may or may not have "
                 "been applied."

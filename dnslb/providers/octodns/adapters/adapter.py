@@ -26,8 +26,8 @@ class Adapter:
     timeout_s: ClassVar[float | None] = None
     """The HTTP timeout to impose on provider classes that have no timeout setting."""
 
-    def __init__(self, instance: Any) -> None:
-        self.instance = instance
+    def __init__(self, octodns_provider: Any) -> None:
+        self.provider = octodns_provider
         self.metadata: dict[str, RecordMetadata] = {}
         """The metadata of current and withdrawn records, by name."""
 
@@ -51,23 +51,23 @@ class Adapter:
         """Return whether a failure with this HTTP status and exception is permanent."""
         return status in DENIED_STATUSES
 
-    def patch_method(self, owner: Any, method: str, replacement: Callable[..., Any]) -> Any:
+    def patch_method(self, owner: Any, method_name: str, replacement: Callable[..., Any]) -> Any:
         """Replace a method of ``owner``, and return the original.
 
         Raises `ProviderRefusal` if there is no such method, because the adapter's fix would then
         silently have no effect.
         """
-        original_method = getattr(owner, method, None)
+        original_method = getattr(owner, method_name, None)
         if not callable(original_method):
             raise ProviderRefusal(
-                f"this version of {type(self.instance).__name__} is not supported (it has no "
-                f"{method}); install the version that docs/providers/octodns.md lists"
+                f"this version of {type(self.provider).__name__} is not supported (it has no "
+                f"{method_name}); install the version that docs/providers/octodns.md lists"
             )
-        setattr(owner, method, replacement)
+        setattr(owner, method_name, replacement)
         return original_method
 
     def remember_attributes(
-        self, name: str, by_address: Mapping[str, Attributes], proxied: bool = False
+        self, name: str, by_address: Mapping[str, Attributes], is_proxied: bool = False
     ) -> None:
         """Store the attributes of the addresses in ``by_address``.
 
@@ -75,9 +75,9 @@ class Adapter:
         """
         if not by_address:
             return
-        known = self.metadata.get(name, RecordMetadata()).attributes
-        withdrawn = [item for item in known.items() if item[0] not in by_address][-WITHDRAWN_MAX:]
-        self.metadata[name] = RecordMetadata({**dict(withdrawn), **by_address}, proxied)
+        attrs = self.metadata.get(name, RecordMetadata()).attributes
+        old_entries = [item for item in attrs.items() if item[0] not in by_address][-WITHDRAWN_MAX:]
+        self.metadata[name] = RecordMetadata({**dict(old_entries), **by_address}, is_proxied)
 
     def attributes_of(self, name: str, address: str) -> Attributes | None:
         """Return the last known attributes of an address record, or None if it was never read."""

@@ -19,27 +19,27 @@ from dnslb.providers.octodns.http_trace import DENIED_STATUSES
 from dnslb.providers.octodns.worker_protocol import Attributes, RecordMetadata
 from dnslb.providers.octodns.zone_conversion import absolute_name
 
-AUTO_TTL, AUTO_TTL_S = 1, 300
+AUTO_TTL_API_VALUE, AUTO_TTL_S = 1, 300
 """Cloudflare's API value for the TTL "Auto", and the TTL that its name servers return for it."""
-_ATTRIBUTES = ("comment", "tags", "settings")
+_ATTRIBUTE_FIELDS = ("comment", "tags", "settings")
 
 ApiRecord = dict[str, Any]
 
 
 class CloudflareAdapter(Adapter):
-    def __init__(self, instance: Any) -> None:
-        super().__init__(instance)
+    def __init__(self, octodns_provider: Any) -> None:
+        super().__init__(octodns_provider)
         self._records: dict[str, ApiRecord] = {}
         """The A, AAAA and CNAME records at managed names, by id; kept up to date during a write."""
-        self._send = self.patch_method(instance, "_try_request", self._request)
+        self._original_request = self.patch_method(octodns_provider, "_try_request", self._request)
         # Delete last: deleting first would briefly empty a name that moves between IPv4 and IPv6.
-        self.patch_method(instance, "_change_keyer", lambda change: change.new is None)
+        self.patch_method(octodns_provider, "_change_keyer", lambda change: change.new is None)
 
     def add_hidden_details(
         self, zone: Any, names: Collection[str], contents: ZoneContents
     ) -> ZoneContents:
         by_name: dict[str, list[ApiRecord]] = {}
-        for record in self.instance.zone_records(zone):
+        for record in self.provider.zone_records(zone):
             if record.get("type") in MANAGED_RTYPES:
                 name = absolute_name(zone.hostname_from_fqdn(record["name"]), zone.name.rstrip("."))
                 if name in names:
@@ -75,52 +75,52 @@ class CloudflareAdapter(Adapter):
         return name in self.metadata and self.metadata[name].proxied
 
     def _request(self, method: str, path: str, **options: Any) -> Any:
-        data = options.get("data") or {}
+        request_body = options.get("data") or {}
         record = self._records.get(path.rpartition("/")[2])
-        if method == "POST" and data.get("type") in MANAGED_RTYPES:
-            return self._create(path, data)
+        if method == "POST" and request_body.get("type") in MANAGED_RTYPES:
+            return self._create_record(path, request_body)
         if method == "PUT" and record is not None:
-            return self._update(path, record, data)
+            return self._update_record(path, record, request_body)
         if method == "DELETE" and record is not None:
             self._transfer_proxy_flag(path.rpartition("/")[0], record)
             del self._records[record["id"]]
-        return self._send(method, path, **options)
+        return self._original_request(method, path, **options)
 
-    def _create(self, path: str, data: ApiRecord) -> Any:
-        name = data["name"]
-        new_record = {key: value for key, value in data.items() if key not in _ATTRIBUTES}
-        new_record |= self.attributes_of(name, _address(data)) or {}
+    def _create_record(self, path: str, body: ApiRecord) -> Any:
+        name = body["name"]
+        new_record = {key: value for key, value in body.items() if key not in _ATTRIBUTE_FIELDS}
+        new_record |= self.attributes_of(name, _address(body)) or {}
         if self._is_proxied(name):
-            new_record |= {"proxied": True, "ttl": AUTO_TTL}
-        response = self._send("POST", path, data=new_record)
+            new_record |= {"proxied": True, "ttl": AUTO_TTL_API_VALUE}
+        response = self._original_request("POST", path, data=new_record)
         self._records[response["result"]["id"]] = {**new_record, "id": response["result"]["id"]}
         return response
 
-    def _update(self, path: str, record: ApiRecord, data: ApiRecord) -> Any:
+    def _update_record(self, path: str, record: ApiRecord, body: ApiRecord) -> Any:
         """PATCH only the changed fields of a record.
 
         If the record gets another address, it also gets the comment, tags and settings that this
         address last had, if they are known.
         """
-        new_fields: ApiRecord = {} if record.get("proxied") else {"ttl": data["ttl"]}
-        if _address(data) != _address(record):
-            new_fields["content"] = data["content"]
-            if (attributes := self.attributes_of(record["name"], _address(data))) is not None:
-                cleared = {"comment": "", "tags": [], "settings": _disabled_settings(record)}
-                new_fields |= {key: cleared[key] for key in _attributes(record)} | dict(attributes)
+        new_fields: ApiRecord = {} if record.get("proxied") else {"ttl": body["ttl"]}
+        if _address(body) != _address(record):
+            new_fields["content"] = body["content"]
+            if (attributes := self.attributes_of(record["name"], _address(body))) is not None:
+                defaults = {"comment": "", "tags": [], "settings": _disabled_settings(record)}
+                new_fields |= {key: defaults[key] for key in _attributes(record)} | dict(attributes)
         patch = {key: value for key, value in new_fields.items() if record.get(key) != value}
         record |= patch
-        return self._send("PATCH", path, data=patch) if patch else None
+        return self._original_request("PATCH", path, data=patch) if patch else None
 
-    def _transfer_proxy_flag(self, collection: str, old_record: ApiRecord) -> None:
+    def _transfer_proxy_flag(self, collection_path: str, old_record: ApiRecord) -> None:
         """Keep a name behind Cloudflare's proxy when its only proxied record is about to be
         deleted, by marking another of its records as proxied.
         """
-        name_records = (one for one in self._records.values() if one["name"] == old_record["name"])
+        name_records = (r for r in self._records.values() if r["name"] == old_record["name"])
         siblings = [record for record in name_records if record is not old_record]
         if old_record.get("proxied") and siblings and not any(r.get("proxied") for r in siblings):
-            patch = {"proxied": True, "ttl": AUTO_TTL}
-            self._send("PATCH", f"{collection}/{siblings[0]['id']}", data=patch)
+            patch = {"proxied": True, "ttl": AUTO_TTL_API_VALUE}
+            self._original_request("PATCH", f"{collection_path}/{siblings[0]['id']}", data=patch)
             siblings[0] |= patch
 
 
@@ -130,7 +130,7 @@ def _address(record: ApiRecord) -> str:
 
 
 def _attributes(record: ApiRecord) -> Attributes:
-    return {key: record[key] for key in _ATTRIBUTES if record.get(key)}
+    return {key: record[key] for key in _ATTRIBUTE_FIELDS if record.get(key)}
 
 
 def _disabled_settings(record: ApiRecord) -> dict[str, bool]:

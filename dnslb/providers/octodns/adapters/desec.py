@@ -8,7 +8,7 @@ from dnslb.providers.octodns.http_trace import DENIED_STATUSES
 
 class DesecAdapter(Adapter):
     def minimum_ttl(self, zone: str) -> int:
-        domains = self.instance.desec_api.get_domains()
+        domains = self.provider.desec_api.get_domains()
         return max((int(d["minimum_ttl"]) for d in domains if d["name"] == zone), default=0)
 
     def is_permanent_error(self, status: int, error: BaseException) -> bool:

@@ -21,11 +21,11 @@ TTL_MIN_S = 60
 class HetznerAdapter(Adapter):
     timeout_s = 5.0
 
-    def __init__(self, instance: Any) -> None:
-        super().__init__(instance)
+    def __init__(self, octodns_provider: Any) -> None:
+        super().__init__(octodns_provider)
         self._zone: Any = None
         self._rrsets: list[Any] = []
-        self._client = instance._client
+        self._client = octodns_provider._client
         self.patch_method(self._client, "_get_rrsets", self._list_rrsets)
         self._upsert = self.patch_method(self._client, "rrset_upsert", self._upsert_with_comments)
         self._record_class = self._client._ZoneRecord
@@ -39,7 +39,7 @@ class HetznerAdapter(Adapter):
                 "configure dnslb to write to its primary server"
             )
         blockers = dict(contents.refused)
-        comments: dict[str, dict[str, dict[str, str]]] = {}
+        comments_by_name: dict[str, dict[str, dict[str, str]]] = {}
         for rrset in self._rrsets:
             name = self._absolute_name(rrset.name)
             if name not in names or rrset.type not in MANAGED_RTYPES:
@@ -47,13 +47,13 @@ class HetznerAdapter(Adapter):
             for record in rrset.records:
                 address = address_of(record.value, rrset.type) or record.value
                 attributes = {"comment": record.comment} if record.comment else {}
-                comments.setdefault(name, {})[address] = attributes
+                comments_by_name.setdefault(name, {})[address] = attributes
             if (rrset.protection or {}).get("change"):
                 blockers[name] = Blocker(
                     f"{name} {rrset.type} is protected against changes at Hetzner",
                     "disable the protection of that RRset",
                 )
-        for name, by_address in comments.items():
+        for name, by_address in comments_by_name.items():
             self.remember_attributes(name, by_address)
         return replace(contents, refused=blockers)
 
@@ -80,9 +80,9 @@ class HetznerAdapter(Adapter):
         Hetzner's API replaces the whole RRset, so the comments would otherwise be lost.
         """
 
-        def record(value: str) -> Any:
+        def make_record(value: str) -> Any:
             attributes = self.attributes_of(self._absolute_name(name), str(value)) or {}
             return self._record_class(value=value, **attributes)
 
-        self._client._ZoneRecord = record
+        self._client._ZoneRecord = make_record
         return self._upsert(zone_id, name, rtype, values, ttl)

@@ -16,19 +16,19 @@ from dnslb.providers.route53.routing import routing_blocker
 class Route53Adapter(Adapter):
     timeout_s = 5.0
 
-    def __init__(self, instance: Any) -> None:
-        super().__init__(instance)
+    def __init__(self, octodns_provider: Any) -> None:
+        super().__init__(octodns_provider)
         # Disable octoDNS's cleanup of Route 53 health checks, which lists all of the account's
         # checks before each address change. Simple record sets have no checks to clean up, and the
         # call needs an extra permission whose absence would go unnoticed until a failover.
-        self.patch_method(instance, "_gc_health_checks", lambda record, new: None)
+        self.patch_method(octodns_provider, "_gc_health_checks", lambda record, new: None)
 
     def add_hidden_details(
         self, zone: Any, names: Collection[str], contents: ZoneContents
     ) -> ZoneContents:
         """Block names with a routing policy, for which octoDNS shows at most one record set."""
         blockers, records = dict(contents.refused), list(contents.records)
-        for rrset in self.instance._load_records(self.instance._get_zone_id(zone.name)):
+        for rrset in self.provider._load_records(self.provider._get_zone_id(zone.name)):
             name = unescape_name(rrset["Name"])
             blocker = routing_blocker(name, rrset["Type"], rrset.keys() - SIMPLE_FIELDS)
             if name in names and blocker is not None:

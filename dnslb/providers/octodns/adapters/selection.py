@@ -12,7 +12,7 @@ from dnslb.providers.octodns.adapters.desec import DesecAdapter
 from dnslb.providers.octodns.adapters.hetzner import HetznerAdapter
 from dnslb.providers.octodns.adapters.rfc2136 import Rfc2136Adapter
 from dnslb.providers.octodns.adapters.route53 import Route53Adapter
-from dnslb.providers.octodns.class_loader import method_implementer, short_name
+from dnslb.providers.octodns.class_loader import class_defining_method, class_label
 
 _CLOUDFLARE_DEFAULTS = {
     "min_ttl": 60,
@@ -44,18 +44,18 @@ _ADAPTERS: dict[str, type[Adapter]] = {
 }
 
 
-def with_defaults(kind: type, settings: Mapping[str, Any]) -> dict[str, Any]:
+def with_default_settings(cls: type, settings: Mapping[str, Any]) -> dict[str, Any]:
     """Return ``settings`` plus those of dnslb's defaults that the installed class accepts."""
-    defaults = DEFAULT_SETTINGS.get(method_implementer(kind, "__init__"), {})
-    constructors = [vars(base)["__init__"] for base in kind.__mro__ if "__init__" in vars(base)]
+    defaults = DEFAULT_SETTINGS.get(class_defining_method(cls, "__init__"), {})
+    constructors = [vars(base)["__init__"] for base in cls.__mro__ if "__init__" in vars(base)]
     parameters = {name for init in constructors for name in inspect.signature(init).parameters}
     return {key: value for key, value in defaults.items() if key in parameters} | dict(settings)
 
 
-def adapter_for(kind: type, settings: Mapping[str, Any]) -> type[Adapter]:
-    """Return the adapter for ``kind`` or its nearest base class."""
-    names = map(short_name, kind.__mro__)
-    adapter = next((_ADAPTERS[name] for name in names if name in _ADAPTERS), Adapter)
-    if adapter is HetznerAdapter and settings.get("backend") != "hcloud":
+def adapter_class_for(provider_class: type, settings: Mapping[str, Any]) -> type[Adapter]:
+    """Return the adapter for ``provider_class`` or its nearest base class."""
+    class_names = map(class_label, provider_class.__mro__)
+    adapter_class = next((_ADAPTERS[name] for name in class_names if name in _ADAPTERS), Adapter)
+    if adapter_class is HetznerAdapter and settings.get("backend") != "hcloud":
         return Adapter
-    return adapter
+    return adapter_class

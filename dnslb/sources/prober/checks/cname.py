@@ -1,8 +1,8 @@
 """Health checks of CNAME targets, which each agent resolves by itself.
 
 A CDN returns different addresses by location and changes them often, so a list from the leader
-would not be what this agent's clients reach. A check has two steps: `TargetResolver.find` looks up
-the addresses, outside the check's timeout, and `check_any_address` checks them.
+would not be what this agent's clients reach. A check has two steps: `TargetResolver.lookup` looks
+up the addresses, outside the check's timeout, and `check_any_address` checks them.
 
 A target that does not exist, or that leads back to the published name, is down. A failed lookup is
 inconclusive, because the fault may lie with this agent's resolver, unless it keeps failing while
@@ -85,7 +85,7 @@ class TargetResolver:
     """Resolves the host names of CNAME checks, and caches each result for its TTL.
 
     Lookups run in ``nursery``, so that a slow resolver delays no check for longer than
-    `LOOKUP_WAIT_S`. Without a nursery, `find` waits for each lookup to end.
+    `LOOKUP_WAIT_S`. Without a nursery, `lookup` waits for each lookup to end.
     """
 
     def __init__(
@@ -106,9 +106,9 @@ class TargetResolver:
         """
         self._by_server = {server: v for server, v in self._by_server.items() if server in servers}
         self._targets = {
-            name: kept
+            name: rest
             for name, targets in self._targets.items()
-            if (kept := {target: server for target, server in targets.items() if server in servers})
+            if (rest := {target: server for target, server in targets.items() if server in servers})
         }
         cutoff_at = mono_s() - TTL_S_MAX
         self._hosts = {
@@ -118,29 +118,29 @@ class TargetResolver:
         }
         return {(a, port) for (_, port), entry in self._by_server.items() for a in entry.addresses}
 
-    async def find(
-        self, monitor: Monitor, waiting: _WaitScope = nullcontext
+    async def lookup(
+        self, monitor: Monitor, on_wait: _WaitScope = nullcontext
     ) -> HostAddresses | CheckResult:
         """Return the addresses to check, or the check's result if the lookups already decide it.
 
-        ``waiting`` is entered while a lookup is awaited.
+        ``on_wait`` is entered while a lookup is awaited.
         """
         assert monitor.cname is not None
         name, target = monitor.cname.name, monitor.cname.target
         self._targets.setdefault(name, {})[target] = monitor.host, monitor.port
-        lookup = await self._resolve(target, waiting)
+        lookup = await self._resolve(target, on_wait)
         if name in lookup.aliases:
             target_name = target.removesuffix(".")
             return _dns_failure(f"{target_name} points back to {name}, which would be a CNAME loop")
-        if result := await self._find_wildcard_loop(name, target, lookup, waiting):
+        if result := await self._find_wildcard_loop(name, target, lookup, on_wait):
             return result
-        if result := await self._result_without_addresses(name, target, lookup, waiting):
+        if result := await self._result_without_addresses(name, target, lookup, on_wait):
             return result
         if monitor.host != target:
             if rtype_of(monitor.host) != "CNAME":
                 return HostAddresses((monitor.host,))
-            lookup = await self._resolve(monitor.host, waiting)
-            if result := await self._result_without_addresses(name, monitor.host, lookup, waiting):
+            lookup = await self._resolve(monitor.host, on_wait)
+            if result := await self._result_without_addresses(name, monitor.host, lookup, on_wait):
                 # Only the monitor's host is unresolvable, not the target. Report an ordinary
                 # failure, so that `force-up` can still publish the target.
                 return failed(result.reason.detail) if result.healthy is False else result
@@ -170,8 +170,8 @@ class TargetResolver:
             return _dns_failure(f"{host.removesuffix('.')} {lookup.error}")
         return not_checked(f"{host.removesuffix('.')} {lookup.error}")
 
-    async def _resolves_any(self, name: str, since: float, waiting: _WaitScope) -> bool:
-        """Return whether a target of ``name`` resolved in a lookup that started after ``since``.
+    async def _resolves_any(self, name: str, cutoff: float, on_wait: _WaitScope) -> bool:
+        """Return whether a target of ``name`` resolved in a lookup that started after ``cutoff``.
 
         An older success does not prove that the resolver still works. If there are only older ones,
         the most recently resolved target is looked up again.
@@ -184,10 +184,10 @@ class TargetResolver:
         if not resolved_hosts:
             return False
         target, host = max(resolved_hosts.items(), key=lambda item: item[1].queried_at)
-        if host.queried_at >= since:
+        if host.queried_at >= cutoff:
             return True
-        host.expires_at = min(host.expires_at, since)
-        return bool((await self._resolve(target, waiting)).addresses) and host.queried_at >= since
+        host.expires_at = min(host.expires_at, cutoff)
+        return bool((await self._resolve(target, on_wait)).addresses) and host.queried_at >= cutoff
 
     async def _find_wildcard_loop(
         self, name: str, target: str, lookup: _Resolution, wait_scope: _WaitScope
@@ -206,8 +206,8 @@ class TargetResolver:
             subdomain_resolution = await self._resolve(f"dnslb-probe.{alias}.", wait_scope)
             if subdomain_resolution.aliases:
                 published_aliases = (await self._resolve(f"{name}.", wait_scope)).aliases[:1]
-                leads_to = subdomain_resolution.aliases[0]
-                if leads_to in published_aliases or f"{leads_to}." in self._targets.get(name, ()):
+                next_name = subdomain_resolution.aliases[0]
+                if next_name in published_aliases or f"{next_name}." in self._targets.get(name, ()):
                     return _dns_failure(
                         f"{alias} has no record of its own and resolves through the wildcard "
                         f"{name}, which would be a CNAME loop"
@@ -258,9 +258,9 @@ class TargetResolver:
             # The A lookup failed. Do not check only the IPv6 addresses: the target could then look
             # down although most clients reach it over IPv4.
             return _Resolution(aliases=response.aliases, error="cannot be looked up (A)")
-        ipv4 = [address for address in response.records if rtype_of(address) == "A"]
-        ipv6 = [address for address in response.records if rtype_of(address) == "AAAA"]
-        addresses = (*ipv4[:ADDRESSES_MAX], *ipv6[:ADDRESSES_MAX])
+        ipv4_addresses = [address for address in response.records if rtype_of(address) == "A"]
+        ipv6_addresses = [address for address in response.records if rtype_of(address) == "AAAA"]
+        addresses = (*ipv4_addresses[:ADDRESSES_MAX], *ipv6_addresses[:ADDRESSES_MAX])
         return _Resolution(addresses, response.aliases, ttl_s=response.ttl_s)
 
 
@@ -331,5 +331,5 @@ def _combine_failures(addresses: Sequence[str], results: dict[str, CheckResult])
     """
     down_addresses = [address for address in addresses if results[address].healthy is False]
     families = {rtype_of(address) for address in down_addresses}
-    unchecked = [a for a in addresses if a not in down_addresses and rtype_of(a) in families]
-    return results[(unchecked or down_addresses or addresses)[0]]
+    unchecked_addrs = [a for a in addresses if a not in down_addresses and rtype_of(a) in families]
+    return results[(unchecked_addrs or down_addresses or addresses)[0]]

@@ -18,7 +18,7 @@ import trio
 from dnslb.model.checks.monitor import Monitor
 from dnslb.net.dns import wire
 from dnslb.sources.prober.result import (
-    SUCCESS,
+    PASS_RESULT,
     CheckResult,
     delayed_error_result,
     failed,
@@ -36,11 +36,11 @@ async def check(monitor: Monitor) -> CheckResult:
     """Run one check. The caller enforces the timeout."""
     name, message_id = monitor.path[1:], secrets.randbits(16)
     if name:
-        request = wire.DnsRequest(wire.query(name, "A", message_id, recursion=True))
+        request = wire.DnsRequest(wire.encode_query(name, "A", message_id, recursion=True))
     else:
         # Ask for TXT, because caches keep an empty response for less time than an address.
         random_name = f"dnslb-{secrets.token_hex(6)}.localhost"
-        request = wire.DnsRequest(wire.query(random_name, "TXT", message_id))
+        request = wire.DnsRequest(wire.encode_query(random_name, "TXT", message_id))
     family = socket.AF_INET6 if ":" in monitor.host else socket.AF_INET
     try:
         sock = trio.socket.socket(family, socket.SOCK_DGRAM)
@@ -58,29 +58,29 @@ async def check(monitor: Monitor) -> CheckResult:
                 return immediate_error_result(error.errno or 0)
             try:
                 with trio.move_on_after(monitor.timeout_s / QUERY_ATTEMPTS):
-                    return _evaluate(await _receive(sock, request), request, name)
+                    return _evaluate_response(await _receive_response(sock, request), request, name)
             except OSError as error:  # an ICMP error, such as "port unreachable"
                 return delayed_error_result(error.errno or 0)
 
 
-async def _receive(sock: trio.socket.SocketType, request: wire.DnsRequest) -> bytes:
+async def _receive_response(sock: trio.socket.SocketType, request: wire.DnsRequest) -> bytes:
     """Return the next datagram that has the id of ``request``."""
-    while (data := await sock.recv(_DATAGRAM_BYTES_MAX))[:2] != request.wire[:2]:
+    while (datagram := await sock.recv(_DATAGRAM_BYTES_MAX))[:2] != request.wire[:2]:
         pass
-    return data
+    return datagram
 
 
-def _evaluate(data: bytes, request: wire.DnsRequest, name: str) -> CheckResult:
+def _evaluate_response(data: bytes, request: wire.DnsRequest, name: str) -> CheckResult:
     try:
         response = wire.parse_response(data, request, ignore_trailing=True)
     except wire.BadMessage:
         return failed("the response is not valid DNS")
     if not name:
-        return SERVER_FAILURE if response.rcode == dns.rcode.SERVFAIL else SUCCESS
+        return SERVER_FAILURE if response.rcode == dns.rcode.SERVFAIL else PASS_RESULT
     if response.rcode != dns.rcode.NOERROR:
         return failed(f"the query for {name} returned {dns.rcode.to_text(response.rcode)}")
     if response.answer or response.flags & (
         wire.AUTHORITATIVE | wire.TRUNCATED | _RECURSION_AVAILABLE
     ):
-        return SUCCESS
+        return PASS_RESULT
     return failed(f"the query for {name} returned only a referral to other name servers")

@@ -10,11 +10,11 @@ import math
 import os
 
 from dnslb.model.checks.check_failure_reason import Reason
-from dnslb.model.checks.exec_check import CRITICAL, OK, WARNING
+from dnslb.model.checks.exec_check import EXIT_CRITICAL, EXIT_OK, EXIT_WARNING
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.sanitize_text import bounded_message
 from dnslb.net.system.subprocesses import run_command, safe_environment
-from dnslb.sources.prober.result import SUCCESS, CheckResult, failed, not_checked
+from dnslb.sources.prober.result import PASS_RESULT, CheckResult, failed, not_checked
 
 CONCURRENCY_MAX = 16
 """The maximum number of check commands that run concurrently."""
@@ -34,10 +34,10 @@ async def check(monitor: Monitor) -> CheckResult:
         reason = (error.strerror if isinstance(error, OSError) else None) or str(error)
         return not_checked(f"{program} cannot be started: {reason}")
     output = outcome.output_tail.partition("|")[0].strip()  # strip performance data
-    if outcome.code == CRITICAL or outcome.code in monitor.dead_codes:
-        return failed(bounded_message(output or f"{program} exited with code {outcome.code}"))
-    if outcome.code == OK:
-        return SUCCESS
-    if outcome.code == WARNING:
+    if outcome.exit_code == EXIT_CRITICAL or outcome.exit_code in monitor.dead_codes:
+        return failed(bounded_message(output or f"{program} exited with code {outcome.exit_code}"))
+    if outcome.exit_code == EXIT_OK:
+        return PASS_RESULT
+    if outcome.exit_code == EXIT_WARNING:
         return CheckResult(True, Reason("warning"))
-    return not_checked(f"{program} exited with code {outcome.code}{output and f': {output}'}")
+    return not_checked(f"{program} exited with code {outcome.exit_code}{output and f': {output}'}")

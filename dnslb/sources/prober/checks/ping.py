@@ -12,7 +12,7 @@ import trio
 
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.result import (
-    SUCCESS,
+    PASS_RESULT,
     CheckResult,
     delayed_error_result,
     immediate_error_result,
@@ -61,6 +61,6 @@ async def _exchange(sock: trio.socket.SocketType, echo_type: int, wait_s: float)
             with trio.move_on_after(wait_s):
                 while (await sock.recv(_HEADER_BYTES + _PAYLOAD_BYTES))[_HEADER_BYTES:] != payload:
                     pass
-                return SUCCESS
+                return PASS_RESULT
         except OSError as error:  # an ICMP error, such as "administratively prohibited"
             return delayed_error_result(error.errno or 0)

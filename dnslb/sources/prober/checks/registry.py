@@ -38,7 +38,7 @@ from dnslb.sources.prober.checks.service_base import Exchange, ServerStates
 from dnslb.sources.prober.checks.services import imap, ldap, mqtt, mysql, postgres, redis, smtp, ssh
 from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.checks.web.http import CheckServices, RequestTarget, TrustStore
-from dnslb.sources.prober.result import ALWAYS_HEALTHY, CheckResult, Progress, timed_out
+from dnslb.sources.prober.result import ALWAYS_HEALTHY_RESULT, CheckResult, Progress, timed_out
 
 RunnerKind = Literal["task", "command", "constant", "epoll-tcp", "epoll-http"]
 """How the prober runs a check. A new network protocol uses ``task``.
@@ -66,12 +66,12 @@ class CheckContext(NamedTuple):
     """The redirect target at which to continue an HTTP check, if `check_runner` has already made
     the first request itself.
     """
-    servers: ServerStates | None = None
+    server_states: ServerStates | None = None
     """The state that service checks keep about each server between runs; None for a
     one-off check.
     """
     host: HostAddresses | None = None
-    """The addresses to check for a CNAME target, from `TargetResolver.find`."""
+    """The addresses to check for a CNAME target, from `TargetResolver.lookup`."""
     progress: Progress | None = None
 
 
@@ -86,7 +86,7 @@ class Diagnose(typing.Protocol):
         monitor: Monitor,
         names: Collection[str],
         trust: TrustStore,
-        why: Reason,
+        err: Reason,
         *,
         has_passed: bool,
     ) -> str | Reason: ...
@@ -204,10 +204,10 @@ def _stateful_type(
     check: Callable[[Monitor, ServerStates, CheckServices | None], Awaitable[CheckResult]],
 ) -> CheckType:
     async def run(monitor: Monitor, context: CheckContext) -> CheckResult:
-        if context.servers is not None:
-            return await check(monitor, context.servers, context.services)
-        with closing(ServerStates()) as servers:
-            return await check(monitor, servers, context.services)
+        if context.server_states is not None:
+            return await check(monitor, context.server_states, context.services)
+        with closing(ServerStates()) as server_states:
+            return await check(monitor, server_states, context.services)
 
     return _task_type(run)
 
@@ -219,7 +219,7 @@ def _check_http(monitor: Monitor, context: CheckContext) -> Awaitable[CheckResul
 
 
 async def _always_healthy(_monitor: Monitor, _context: CheckContext) -> CheckResult:
-    return ALWAYS_HEALTHY
+    return ALWAYS_HEALTHY_RESULT
 
 
 CHECK_TYPES: Mapping[Protocol | Service, CheckType] = {
@@ -237,8 +237,8 @@ _PROXIED_CHECK_TYPES: Mapping[Protocol | Service, CheckType] = {
 
 def _check_target(monitor: Monitor, context: CheckContext) -> Awaitable[CheckResult]:
     assert context.host is not None, "the caller resolves the target before the timeout starts"
-    shared = context._replace(services=context.services and ConcurrentServices(context.services))
-    return check_any_address(monitor, context.host, lambda m: check_type_of(m).run(m, shared))
+    child_ctx = context._replace(services=context.services and ConcurrentServices(context.services))
+    return check_any_address(monitor, context.host, lambda m: check_type_of(m).run(m, child_ctx))
 
 
 _CNAME_TARGET_CHECKS: Mapping[Protocol | Service, CheckType] = {
@@ -265,7 +265,7 @@ def check_type_of(monitor: Monitor) -> CheckType:
 async def check_once(monitor: Monitor, context: CheckContext) -> CheckResult:
     """Run one check of any type outside the prober, within the monitor's timeout."""
     if monitor.cname is not None:
-        if isinstance(resolution := await TargetResolver().find(monitor), CheckResult):
+        if isinstance(resolution := await TargetResolver().lookup(monitor), CheckResult):
             return resolution
         context = context._replace(host=resolution)
     progress = Progress()

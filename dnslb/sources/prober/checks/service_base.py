@@ -27,20 +27,20 @@ from dnslb.sources.prober.checks import proxy_header
 from dnslb.sources.prober.checks.buffered_connection import Connection
 from dnslb.sources.prober.checks.spoken_protocols import SeenProtocols, ServerKey
 from dnslb.sources.prober.checks.web.http import CheckServices
-from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult, not_checked
+from dnslb.sources.prober.result import PASS_RESULT, CheckFailed, CheckResult, not_checked
 
 SOFT_TIMEOUT_FRACTION = 0.8
 """After this fraction of its timeout, a check gives up optional waits, such as for the server to
 close the connection, so that they cannot make it time out.
 """
 
-_QUOTED_LENGTH_MAX = 120
+_QUOTE_LENGTH_MAX = 120
 
 
 class Reply(NamedTuple):
     """The outcome of an exchange in which the server has spoken the service's protocol."""
 
-    result: CheckResult = SUCCESS
+    result: CheckResult = PASS_RESULT
     quit_message: bytes = b""
     """The message that ends the session."""
 
@@ -53,13 +53,13 @@ class Session(Connection):
         self.monitor = monitor
         self.deadline = math.inf
         """The check's `soft_deadline`."""
-        self.scope = trio.CancelScope()
+        self.cancel_scope = trio.CancelScope()
         """The scope in which `run_exchange` runs the exchange."""
         self.fallback_reply: Reply | None = None
 
     def set_fallback(self, reply: Reply) -> None:
         """Make ``reply`` the outcome unless the exchange returns before the soft deadline."""
-        self.fallback_reply, self.scope.deadline = reply, self.deadline
+        self.fallback_reply, self.cancel_scope.deadline = reply, self.deadline
 
 
 Exchange = Callable[[Session], Awaitable[Reply]]
@@ -68,7 +68,7 @@ Exchange = Callable[[Session], Awaitable[Reply]]
 
 def quote_error(text: bytes) -> str:
     """Return a server's error message in a form that is safe to show."""
-    return f'"{bounded_message(text.decode(errors="replace"))[:_QUOTED_LENGTH_MAX]}"'
+    return f'"{bounded_message(text.decode(errors="replace"))[:_QUOTE_LENGTH_MAX]}"'
 
 
 def tolerated_error(error: str) -> CheckResult:
@@ -80,11 +80,11 @@ def tolerated_error(error: str) -> CheckResult:
 class ServerState:
     """The state that is kept between the checks of one service on one address and port."""
 
-    refused_at: float = -math.inf
+    login_refused_mono: float = -math.inf
     """When the server last refused a login, on trio's clock."""
-    refusal: CheckResult = SUCCESS
+    refusal_result: CheckResult = PASS_RESULT
     """The result of that login."""
-    last_error: bytes = b""
+    last_error_packet: bytes = b""
     """The most recent error packet from a MySQL server."""
     unfinished_session: Session | None = None
     """The connection of a check that timed out halfway through the protocol.
@@ -138,29 +138,29 @@ def soft_deadline(monitor: Monitor) -> float:
 
 
 async def run_exchange(
-    exchange: Exchange, session: Session, states: ServerStates, until: float
+    exchange: Exchange, session: Session, states: ServerStates, deadline: float
 ) -> Reply:
     """Run a protocol exchange on an open connection, and return its outcome.
 
     Silence or a foreign response fails the check only if the server has spoken the protocol before;
     the module's docstring explains why.
     """
-    key, why = server_key(session.monitor), "no response in time"
+    key, msg = server_key(session.monitor), "no response in time"
     has_responded = key in states.seen_protocols
-    session.deadline = until
-    with trio.CancelScope(deadline=math.inf if has_responded else until) as session.scope:
+    session.deadline = deadline
+    with trio.CancelScope(deadline=math.inf if has_responded else deadline) as session.cancel_scope:
         try:
             session.fallback_reply = await exchange(session)
         except CheckFailed as failure:
             if has_responded or session.fallback_reply or failure.result.healthy is None:
                 return Reply(failure.result)
-            why = failure.result.message
+            msg = failure.result.message
     if session.fallback_reply is not None:
         states.seen_protocols.add(key)
         return session.fallback_reply
     if session.monitor.role is not None:
-        return Reply(not_checked(f"the role is unknown: the server has never spoken Redis: {why}"))
-    return Reply(CheckResult(True, Reason("connect-only", why)))
+        return Reply(not_checked(f"the role is unknown: the server has never spoken Redis: {msg}"))
+    return Reply(CheckResult(True, Reason("connect-only", msg)))
 
 
 async def check(
@@ -183,17 +183,17 @@ async def check(
         connection = Session(await proxy_header.connect(monitor), monitor)
     except CheckFailed as failure:
         return failure.result
-    is_kept = False
+    is_socket_kept = False
     try:
         if services is not None:
             services.connected()
         result, quit_message = await run_exchange(exchange, connection, states, deadline)
         if services is not None and keep_open and result.healthy:
             services.keep(connection.sock)
-            is_kept = True
+            is_socket_kept = True
         else:
             await connection.close_gracefully(quit_message, deadline)
         return result
     finally:
-        if not is_kept:
+        if not is_socket_kept:
             connection.sock.close()

@@ -38,7 +38,7 @@ class SeenProtocols:
 
     def __init__(self, directory: Path | None = None) -> None:
         self._path = directory and directory / FILE_NAME
-        self._servers = dict.fromkeys(_read(self._path) if self._path else ())
+        self._servers = dict.fromkeys(_read_servers(self._path) if self._path else ())
         self._change_event = trio.Event()
 
     def __contains__(self, server: ServerKey) -> bool:
@@ -60,7 +60,7 @@ class SeenProtocols:
             self._change_event = trio.Event()
             data = msgspec.json.encode(list(self._servers))
             try:
-                await trio.to_thread.run_sync(_write, self._path, data, abandon_on_cancel=True)
+                await trio.to_thread.run_sync(_write_file, self._path, data, abandon_on_cancel=True)
                 has_failed = False
             except OSError as error:
                 if not has_failed:
@@ -69,7 +69,7 @@ class SeenProtocols:
             await trio.sleep(RETRY_S if has_failed else _SAVE_DELAY_S)
 
 
-def _read(path: Path) -> list[ServerKey]:
+def _read_servers(path: Path) -> list[ServerKey]:
     try:
         return msgspec.json.decode(read_file(path, _FILE_BYTES_MAX), type=list[ServerKey])
     except FileNotFoundError:
@@ -81,7 +81,7 @@ def _read(path: Path) -> list[ServerKey]:
     return []
 
 
-def _write(path: Path, data: bytes) -> None:
+def _write_file(path: Path, data: bytes) -> None:
     temp_path = path.with_suffix(".new")
     temp_path.unlink(missing_ok=True)
     with temp_path.open("xb") as file:

@@ -16,7 +16,7 @@ import trio
 
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.result import (
-    SUCCESS,
+    PASS_RESULT,
     CheckFailed,
     CheckResult,
     delayed_error_result,
@@ -29,7 +29,7 @@ _FIN_ON_CLOSE = struct.pack("ii", 0, 0)
 _STREAM = socket.SOCK_STREAM | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC
 # These errors mean that the connection was established and then reset; a refusal is ECONNREFUSED.
 # They count as success, because whether we see the reset first is a race.
-_RESET_AFTER_CONNECT = frozenset({errno.ECONNRESET, errno.EPIPE})
+_RESET_ERRNOS = frozenset({errno.ECONNRESET, errno.EPIPE})
 _UNPRIVILEGED_PORT_MIN = 1024
 
 
@@ -50,24 +50,24 @@ def start_connect(host: str, port: int, *, half_open: bool = False) -> socket.so
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
         if half_open:
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, 1)
-        code = sock.connect_ex((host, port))
+        error_code = sock.connect_ex((host, port))
     except OSError as error:
         sock.close()
         raise CheckFailed(immediate_error_result(error.errno or 0)) from error
-    if code not in (0, errno.EINPROGRESS):
+    if error_code not in (0, errno.EINPROGRESS):
         sock.close()
-        raise CheckFailed(immediate_error_result(code))
+        raise CheckFailed(immediate_error_result(error_code))
     return sock
 
 
 def finish_connect(sock: socket.socket, port: int) -> CheckResult:
     """Return the result of a connection attempt whose socket has become writable."""
-    code = sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
-    if code and code not in _RESET_AFTER_CONNECT:
-        return delayed_error_result(code)
+    error_code = sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+    if error_code and error_code not in _RESET_ERRNOS:
+        return delayed_error_result(error_code)
     if port >= _UNPRIVILEGED_PORT_MIN and _is_self_connected(sock, port):
         return delayed_error_result(errno.ECONNREFUSED)
-    return SUCCESS
+    return PASS_RESULT
 
 
 def _is_self_connected(sock: socket.socket, port: int) -> bool:
@@ -82,18 +82,18 @@ def _is_self_connected(sock: socket.socket, port: int) -> bool:
         return False
 
 
-def close_gracefully(sock: socket.socket, *, leaves_port: bool = True) -> None:
+def close_gracefully(sock: socket.socket, *, allow_time_wait: bool = True) -> None:
     """Close a socket gracefully, with FIN instead of RST.
 
     Many servers treat a reset as an error: PostgreSQL logs each one, and Postfix cannot identify
     the client.
 
-    The local port then stays in TIME_WAIT for a minute. With ``leaves_port`` False, the kernel
+    The local port then stays in TIME_WAIT for a minute. With ``allow_time_wait`` False, the kernel
     instead drops the connection once the FIN is acknowledged. Linux servers still read EOF; others
     may see a reset.
     """
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _FIN_ON_CLOSE)
-    if not leaves_port:
+    if not allow_time_wait:
         # A negative TCP_LINGER2 makes Linux drop the connection once the FIN is acknowledged; see
         # tcp_rcv_state_process() in the kernel.
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_LINGER2, -1)
@@ -121,4 +121,4 @@ async def check_tcp(monitor: Monitor) -> CheckResult:
     except CheckFailed as failure:
         return failure.result
     close_gracefully(sock)
-    return SUCCESS
+    return PASS_RESULT

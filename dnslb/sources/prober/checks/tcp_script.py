@@ -6,12 +6,12 @@ import contextlib
 import socket
 
 from dnslb.model.checks.monitor import END_OF_INPUT, Monitor
-from dnslb.model.sanitize_text import excerpt
+from dnslb.model.sanitize_text import safe_excerpt
 from dnslb.sources.prober.checks import proxy_header, service_base
 from dnslb.sources.prober.checks.buffered_connection import CLOSED, RESPONSE_TOO_LONG, Connection
 from dnslb.sources.prober.checks.services import mqtt
 from dnslb.sources.prober.checks.web.http import CheckServices
-from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult, Progress, failed
+from dnslb.sources.prober.result import PASS_RESULT, CheckFailed, CheckResult, Progress, failed
 
 _EXCERPT_BYTES = 400
 _QUIT_COMMANDS = {
@@ -27,8 +27,8 @@ def quit_message_for(request: bytes, response: bytes) -> bytes:
     Without it, servers log a lost connection, which fail2ban can count as an attack.
     """
     if request:
-        is_session = request == mqtt.CONNECT and response == mqtt.CONNACK_ACCEPTED
-        return mqtt.DISCONNECT if is_session else b""
+        is_session = request == mqtt.CONNECT_PACKET and response == mqtt.CONNACK_ACCEPTED
+        return mqtt.DISCONNECT_PACKET if is_session else b""
     return next((cmd for banner, cmd in _QUIT_COMMANDS.items() if response.startswith(banner)), b"")
 
 
@@ -37,14 +37,14 @@ async def exchange(monitor: Monitor, progress: Progress | None, connection: Conn
 
     Returns the goodbye message. Raises `CheckFailed`.
     """
-    request, expected = monitor.send.encode(), monitor.expect_text.encode()
+    request, needle = monitor.send.encode(), monitor.expect_text.encode()
     try:
         if monitor.send == END_OF_INPUT:
             with contextlib.suppress(OSError):  # the read below reports a closed connection
                 connection.sock.shutdown(socket.SHUT_WR)
         else:
             await connection.send(request)
-        while monitor.has_script and (not connection.buffer or expected not in connection.buffer):
+        while monitor.has_script and (not connection.buffer or needle not in connection.buffer):
             if connection.buffer and progress is not None:
                 # The text may still arrive, so only the timeout ends the wait.
                 progress.failure = _mismatch_result(monitor, connection)
@@ -52,7 +52,7 @@ async def exchange(monitor: Monitor, progress: Progress | None, connection: Conn
     except CheckFailed as failure:
         # If the check only half-closes the connection, the server's close is a success: only a
         # running process closes its side in response to our FIN.
-        if failure.result == CLOSED and monitor.send == END_OF_INPUT and not expected:
+        if failure.result == CLOSED and monitor.send == END_OF_INPUT and not needle:
             return b""
         if connection.buffer and failure.result in (CLOSED, RESPONSE_TOO_LONG):
             raise CheckFailed(_mismatch_result(monitor, connection)) from failure
@@ -61,7 +61,7 @@ async def exchange(monitor: Monitor, progress: Progress | None, connection: Conn
 
 
 def _mismatch_result(monitor: Monitor, connection: Connection) -> CheckResult:
-    snippet = excerpt(connection.buffer[:_EXCERPT_BYTES].decode(errors="replace"))
+    snippet = safe_excerpt(connection.buffer[:_EXCERPT_BYTES].decode(errors="replace"))
     received_note = f'; received "{snippet}"' if snippet else ""
     return failed(f"the response does not contain {monitor.expect_text[:80]!r}{received_note}")
 
@@ -80,19 +80,19 @@ async def check(
         connection = Connection(await proxy_header.connect(monitor))
     except CheckFailed as failure:
         return failure.result
-    is_kept = False
+    is_socket_kept = False
     try:
         if services is not None:
             services.connected()
         quit_message = await exchange(monitor, progress, connection)
         if services is not None and keep_open:
             services.keep(connection.sock)
-            is_kept = True
+            is_socket_kept = True
         else:
             await connection.close_gracefully(quit_message, deadline)
-        return SUCCESS
+        return PASS_RESULT
     except CheckFailed as failure:
         return failure.result
     finally:
-        if not is_kept:
+        if not is_socket_kept:
             connection.sock.close()

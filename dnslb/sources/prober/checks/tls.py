@@ -21,7 +21,7 @@ from dnslb.sources.prober.checks.buffered_connection import CLOSE_S_MAX, CLOSED,
 from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.checks.web.client_identity import FailedBeforeCertificate
 from dnslb.sources.prober.checks.web.http import CheckServices, TrustStore
-from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult, Progress
+from dnslb.sources.prober.result import PASS_RESULT, CheckFailed, CheckResult, Progress
 
 
 class _EncryptedConnection(Connection):
@@ -95,7 +95,7 @@ async def run(
                     services,
                     monitor,
                 )
-                trust_store.note_certificate(monitor, stream.getpeercert())
+                trust_store.record_certificate_expiry(monitor, stream.getpeercert())
                 connection = _EncryptedConnection(sock, stream, monitor)
                 await connection.close_gracefully(await exchange(connection), deadline)
     except FailedBeforeCertificate as failure:
@@ -110,6 +110,6 @@ async def run(
         # Without a response, a TLS 1.3 client does not learn whether its certificate is accepted.
         if identity is not None and connection.buffer:
             identity.is_accepted = True
-        return SUCCESS
+        return PASS_RESULT
     is_hang_up = result == CLOSED or result in http.DISCONNECT_RESULTS
     return identity.classify_hang_up(result) if identity is not None and is_hang_up else result

@@ -61,31 +61,31 @@ class Cadence:
     a burst.
     """
 
-    __slots__ = ("_interval_s", "_origin_at", "_slot", "next_at")
+    __slots__ = ("_interval_s", "_origin_at", "_slot_index", "next_slot_at")
 
     def __init__(self, origin_at: float, interval_s: float) -> None:
         self._origin_at = origin_at
         self._interval_s = interval_s
-        self._slot = 0
-        self.next_at = origin_at
+        self._slot_index = 0
+        self.next_slot_at = origin_at
 
     def advance(self, now: float) -> int:
         """Advance the schedule past ``now``, and return the number of checks that are skipped.
 
         If several checks were due, only one of them runs.
         """
-        if now < self.next_at:
+        if now < self.next_slot_at:
             return 0
-        next_at = self._origin_at + (self._slot + 1) * self._interval_s
-        if now < next_at:
-            self._slot += 1
-            self.next_at = next_at
+        next_slot_at = self._origin_at + (self._slot_index + 1) * self._interval_s
+        if now < next_slot_at:
+            self._slot_index += 1
+            self.next_slot_at = next_slot_at
             return 0
         # Multiply instead of adding up intervals, which would accumulate rounding errors.
-        slot = max(self._slot, math.floor((now - self._origin_at) / self._interval_s)) + 1
-        if self._origin_at + slot * self._interval_s <= now:
-            slot += 1
-        skipped_count = slot - self._slot - 1
-        self._slot = slot
-        self.next_at = self._origin_at + slot * self._interval_s
+        slot_idx = max(self._slot_index, math.floor((now - self._origin_at) / self._interval_s)) + 1
+        if self._origin_at + slot_idx * self._interval_s <= now:
+            slot_idx += 1
+        skipped_count = slot_idx - self._slot_index - 1
+        self._slot_index = slot_idx
+        self.next_slot_at = self._origin_at + slot_idx * self._interval_s
         return skipped_count

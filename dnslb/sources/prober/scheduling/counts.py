@@ -42,21 +42,21 @@ class LatenessDetector:
     """Detects that checks are falling behind schedule because this machine is overloaded."""
 
     def __init__(self) -> None:
-        self._started_total = self._missed = 0
+        self._started_total = self._prev_missed = 0
         self._was_late = False
 
-    def evaluate(self, counts: ProberCounts) -> str | None:
+    def lateness_warning(self, counts: ProberCounts) -> str | None:
         """Return a warning if checks were behind in both this period and the previous one.
 
         Call this every `LATENESS_PERIOD_S`. Requiring two periods keeps a single stall from
         causing a warning.
         """
-        new_starts, missed = counts.started - self._started_total, counts.missed - self._missed
-        self._started_total, self._missed = counts.started, counts.missed
-        was_late, self._was_late = self._was_late, missed > MISSED_SHARE_MAX * new_starts
+        new_starts, misses = counts.started - self._started_total, counts.missed - self._prev_missed
+        self._started_total, self._prev_missed = counts.started, counts.missed
+        was_late, self._was_late = self._was_late, misses > MISSED_SHARE_MAX * new_starts
         if not (was_late and self._was_late):
             return None
         return (
-            f"health checks are falling behind: about {missed / (new_starts + missed):.0%} of "
+            f"health checks are falling behind: about {misses / (new_starts + misses):.0%} of "
             "them are skipped because this machine is overloaded"
         )

@@ -24,7 +24,7 @@ class RateLimit:
     next_at: float = -NEVER
     """The earliest time at which the next event is allowed."""
 
-    def take(self, use_at: float) -> None:
+    def consume(self, use_at: float) -> None:
         self.next_at = max(self.next_at, use_at - self.burst_s) + 1 / self.rate
 
 
@@ -38,7 +38,7 @@ class ConcurrencyLimit:
         if in_flight_max < 1:
             raise ValueError(f"concurrency must be at least 1, not {in_flight_max}")
         self.in_flight_max = in_flight_max
-        self.in_flight = 0
+        self.in_flight_count = 0
         # The number of started checks that wait in `HandshakeLimiter`. The prober sets it.
         self.backlog = 0
         # The number of TLS checks that have been started in this event loop iteration.
@@ -54,16 +54,16 @@ class ConcurrencyLimit:
     def can_dequeue(self) -> bool:
         """Return whether a queued probe can start in a new event loop iteration."""
         if self._plain_queue or (self._tls_queue and self.backlog < HANDSHAKES_MAX):
-            return self.in_flight < self.in_flight_max
+            return self.in_flight_count < self.in_flight_max
         return False
 
-    def admits(self, probe: Probe) -> bool:
+    def can_start(self, probe: Probe) -> bool:
         """Return whether a probe that has just come due can start.
 
         Queued probes go first. Otherwise, checks that hang could use up the limit forever.
         """
         queue = self._tls_queue if probe.check_type.is_costly else self._plain_queue
-        return not queue and self._has_room(queue)
+        return not queue and self._has_capacity(queue)
 
     def enqueue(self, probe: Probe, *, is_urgent: bool) -> None:
         """Queue a probe; an urgent TLS check goes to the front."""
@@ -77,10 +77,10 @@ class ConcurrencyLimit:
     def dequeue(self, *, tls_first: bool) -> Iterator[Probe]:
         """Yield the queued probes while there is room; the caller starts each before the next."""
         for queue in (self._plain_queue, self._tls_queue)[:: -1 if tls_first else 1]:
-            while queue and self._has_room(queue):
+            while queue and self._has_capacity(queue):
                 if (probe := queue.popleft()).state == "queued":
                     yield probe
 
-    def _has_room(self, queue: deque[Probe]) -> bool:
+    def _has_capacity(self, queue: deque[Probe]) -> bool:
         has_cpu = queue is self._plain_queue or self.handshake_count + self.backlog < HANDSHAKES_MAX
-        return has_cpu and self.in_flight < self.in_flight_max
+        return has_cpu and self.in_flight_count < self.in_flight_max

@@ -2,7 +2,7 @@
 
 A `Probe` is in one of these states, and `Schedule` moves it along `TRANSITIONS`:
 
-    idle      The next check starts at `Probe.next_at`.
+    idle      The next check starts at `Probe.due_at`.
     queued    A check is due, but waits for the `ConcurrencyLimit`.
     running   A check is in flight.
     overrun   A check is in flight, and a regular slot has come due meanwhile. The next check starts
@@ -57,7 +57,7 @@ RETRY_DELAY_FRACTION = 1 / 300
 
 `RETRY_S` is the minimum, and so applies for the first minute.
 """
-PAGE_RETRIES = 10
+RETRIES_PER_INTERVAL = 10
 """How many times per interval an auto-detected page is checked just after it has failed."""
 PAGE_RETRY_FRACTION = 1 / 60
 """The retry delay for such a page, as a fraction of how long it has been down."""
@@ -80,13 +80,13 @@ class Check:
     """A check for the prober to run, and the key under which it returns the result."""
 
     probe: Probe
-    began_at: float = -NEVER
+    started_at: float = -NEVER
     sent_at: float = -NEVER
     """The exact start, for the response time. The prober sets it."""
     deadline_at: float = NEVER
-    """``began_at`` plus the monitor's timeout; `NEVER` once the check has ended."""
+    """``started_at`` plus the monitor's timeout; `NEVER` once the check has ended."""
     stalled_s: float = 0.0
-    """The event loop's total stall time at ``began_at``. The methods take the current total."""
+    """The event loop's total stall time at ``started_at``. The methods take the current total."""
     handle: RunningCheck | None = None
     """The prober sets it, unless the result is known immediately."""
 
@@ -129,7 +129,7 @@ class Probe:
     cadence: Cadence = field(init=False)
     check: Check = field(init=False)
     """The check in flight, or else the last one. It is reused, as idle connections refer to it."""
-    second: Check | None = None
+    second_check: Check | None = None
     """The check that overlaps ``check``."""
     state: ProbeState = "idle"
     index: int = -1
@@ -175,7 +175,7 @@ class Probe:
         """Start a check in place of all that are due or requested; return the slots missed."""
         self.transition("start")
         check = self.check
-        check.began_at, check.deadline_at = now, now + self.monitor.timeout_s
+        check.started_at, check.deadline_at = now, now + self.monitor.timeout_s
         check.stalled_s = stalled_s
         self.extra_check_at, self.second_at = NEVER, self._overlapping_retry_at(now)
         return self.cadence.advance(now + EARLY_MARGIN_S)
@@ -184,7 +184,7 @@ class Probe:
         """Continue with a running second check, in place of any extra check that is requested."""
         self.transition("start")
         check = self.check
-        check.began_at, check.deadline_at = second_check.began_at, second_check.deadline_at
+        check.started_at, check.deadline_at = second_check.started_at, second_check.deadline_at
         check.sent_at, check.stalled_s = second_check.sent_at, second_check.stalled_s
         check.handle = second_check.handle
         self.extra_check_at, self.second_at = NEVER, self._overlapping_retry_at(now)
@@ -206,24 +206,24 @@ class Probe:
     # ---------------------------------------------------------------------- the next check
 
     @property
-    def next_at(self) -> float:
+    def due_at(self) -> float:
         """The time at which the next check is due, provided that none is in flight then."""
-        slot_at, extra_at = self.cadence.next_at, self.extra_check_at
+        slot_at, extra_at = self.cadence.next_slot_at, self.extra_check_at
         return slot_at if slot_at < extra_at else extra_at  # noqa: FURB136 (`min` is slow)
 
     def request_check(self, due_at: float) -> None:
         """Request an extra check no later than ``due_at``, without moving the regular slots."""
         self.extra_check_at = min(self.extra_check_at, due_at)
 
-    def stagger(self, share: float, ahead_s: float, now: float) -> None:
-        """Shift the regular slots by ``share`` of the interval; see `Schedule.stagger`."""
-        interval_s, due_at = self.monitor.interval_s, self.cadence.next_at
-        phase_s = (self.phase + share) % 1.0 * interval_s
+    def stagger(self, interval_fraction: float, ahead_s: float, now: float) -> None:
+        """Shift the regular slots by ``interval_fraction`` of the interval; see `Schedule.stagger`."""
+        interval_s, due_at = self.monitor.interval_s, self.cadence.next_slot_at
+        phase_s = (self.phase + interval_fraction) % 1.0 * interval_s
         # Start times are rounded to multiples of `GRID_STEP_S`. Give each agent its own offset
         # within that step, because agents may share a CPU, and so may the servers that they check.
-        phase_s -= (phase_s - share * GRID_STEP_S) % GRID_STEP_S
+        phase_s -= (phase_s - interval_fraction * GRID_STEP_S) % GRID_STEP_S
         self.cadence = Cadence(now + (phase_s - now - ahead_s) % interval_s, interval_s)
-        if due_at < self.cadence.next_at:
+        if due_at < self.cadence.next_slot_at:
             self.request_check(due_at)
 
     def retry_s(self, now: float) -> float:
@@ -238,15 +238,15 @@ class Probe:
 
         The server handles each of these requests, so the delay grows faster than `retry_s`.
         """
-        down_s = now - self.vote.changed_at
-        return max(self.monitor.interval_s / PAGE_RETRIES, down_s * PAGE_RETRY_FRACTION)
+        downtime_s = now - self.vote.changed_at
+        return max(self.monitor.interval_s / RETRIES_PER_INTERVAL, downtime_s * PAGE_RETRY_FRACTION)
 
     def _overlapping_retry_at(self, now: float) -> float:
         """Return when to start a second check of a host that is down and unreachable."""
         if not self.is_unreachable or self.vote.value != DOWN:
             return NEVER
         delay_s = max(self.monitor.timeout_s / 2, self.retry_s(now))
-        return self.check.began_at + delay_s if delay_s < self.monitor.timeout_s else NEVER
+        return self.check.started_at + delay_s if delay_s < self.monitor.timeout_s else NEVER
 
     # ----------------------------------------------------------------- the check in flight
 
@@ -263,12 +263,12 @@ class Probe:
             limit_s = self.monitor.time_limit_s
             if self.vote.value == UP and not self.has_timed_out:
                 limit_s = max(limit_s, min(RELOAD_TIMEOUTS * self.monitor.timeout_s, RELOAD_S_MAX))
-            deadline_at = check.began_at + limit_s
+            deadline_at = check.started_at + limit_s
         return deadline_at + check.extension_s(stalled_s) + EARLY_MARGIN_S
 
     def next_event_at(self, stalled_s: float) -> float:
         """Return when the check in flight times out, overruns a slot or needs a second check."""
-        return min(self.times_out_at(stalled_s), self.cadence.next_at, self.second_at)
+        return min(self.times_out_at(stalled_s), self.cadence.next_slot_at, self.second_at)
 
     def is_rate_limited(self, failure: CheckResult) -> bool:
         """Return whether ``failure`` probably only means that this check came too soon.
@@ -276,5 +276,5 @@ class Probe:
         That is so for status 429 or 503 right after a pass, unless another agent saw a failure too.
         """
         window_s = min(RATE_LIMIT_WINDOW_S, self.monitor.interval_s / 4)
-        is_too_soon = self.check.began_at < self.vote.passed_at + window_s
+        is_too_soon = self.check.started_at < self.vote.passed_at + window_s
         return is_too_soon and failure.reason.may_be_rate_limit and not self.peer_saw_failure

@@ -80,10 +80,10 @@ class ReportDraft:
         if vote.reason is None:
             self.reasons.pop(index, None)
             return
-        is_first_sign = index not in self.reasons and not probe.peer_saw_failure
+        is_first_failure_sign = index not in self.reasons and not probe.peer_saw_failure
         self.reasons[index] = vote.reason
-        if is_first_sign and not self.is_due and self._early_report_limit.next_at <= now:
-            self._early_report_limit.take(now)
+        if is_first_failure_sign and not self.is_due and self._early_report_limit.next_at <= now:
+            self._early_report_limit.consume(now)
             self.is_due = True
 
     def expire_votes(self, age_s_max: float, now: float) -> None:

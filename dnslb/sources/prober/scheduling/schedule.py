@@ -10,7 +10,7 @@ checks never move the slots, and starting a check clears the request for one. Th
     a pass leaves it rising, with default rise    after `FOLLOW_UP_DELAY_S`
     `_plan_next_check` down, and the connection is refused           after `Probe.retry_s`
     `_plan_next_check` down, and the host is unreachable             after `Probe.retry_s`
-    `_time_out` down, and an auto-detected page is bad        after `Probe.page_retry_s`
+    `_handle_timeout` down, and an auto-detected page is bad        after `Probe.page_retry_s`
     `record_result` `AGAIN`, or a first late pass                 after `FOLLOW_UP_DELAY_S`
     `record_result` a check ends that overran a slot              at once `Probe.end_check` another
     agent reports a failure               at once `recheck_if_up` the idle connection is closed
@@ -45,7 +45,7 @@ from dnslb.sources.prober.scheduling.probe import (
     Probe,
 )
 from dnslb.sources.prober.scheduling.report import ReportDraft
-from dnslb.sources.prober.scheduling.timers import Timers
+from dnslb.sources.prober.scheduling.timers import ProbeTimers
 from dnslb.sources.prober.scheduling.vote import FAILING_STATES, NO_RESPONSE_YET, RISING_STATES
 
 STARTS_MAX = 64
@@ -72,7 +72,7 @@ HUNG_AFTER_S = 1.0
 class Schedule:
     """Drives one `Probe` per monitor.
 
-    `Prober` sleeps until `next_at`, calls `process_due` to learn which checks to cancel and to
+    `Prober` sleeps until `next_due_at`, calls `process_due` to learn which checks to cancel and to
     start, passes each result to `record_result`, and sends ``report`` when that is due.
     """
 
@@ -84,13 +84,13 @@ class Schedule:
         self.concurrency = ConcurrencyLimit(concurrency)
         # The total time for which the event loop has been stalled.
         self.stalled_s = 0.0
-        self._timers = Timers()
+        self._timers = ProbeTimers()
         self._recheck_limit = RateLimit(RECHECK_RATE, RECHECK_BURST / RECHECK_RATE)
         self._retries = RateLimit(RETRY_RATE)
         self._port_rechecked_at: dict[tuple[str, int], float] = {}
         self._prepared_probes: dict[Monitor, Probe] = {}
         self._count_by_interval: Counter[float] = Counter()
-        self._stagger: tuple[float, float] | None = None
+        self._stagger_params: tuple[float, float] | None = None
         # The checks that the next `process_due` returns for cancellation.
         self._abandoned_checks: list[RunningCheck] = []
 
@@ -118,8 +118,8 @@ class Schedule:
                 probe = self._prepared_probes.get(monitor) or self._new_probe(monitor, now)
                 if (phase := coalesced_phase(probe.phase, monitor, monitors)) is not None:
                     probe = Probe(monitor, phase, now)
-                if self._stagger is not None:
-                    probe.stagger(*self._stagger, now)
+                if self._stagger_params is not None:
+                    probe.stagger(*self._stagger_params, now)
                 if probe.state != "constant":
                     new_probes.append(probe)
             self.probes[monitor], probe.index = probe, index
@@ -129,37 +129,37 @@ class Schedule:
             probe.transition("remove")
         self._prepared_probes, self._port_rechecked_at = {}, {}
         self.report.set_probes(self.probes.values(), new_probes)
-        self._check_soon(new_probes, now)
+        self._schedule_round(new_probes, now)
         return checks_to_cancel
 
-    def stagger(self, share: float, ahead_s: float, now: float) -> None:
-        """Shift all checks by ``share`` (0 to 1) of their interval, so that the agents take turns.
+    def stagger(self, interval_fraction: float, ahead_s: float, now: float) -> None:
+        """Shift all checks by ``interval_fraction`` (0 to 1) of their interval, so that the agents take turns.
 
         If each agent uses a different share, some agent checks soon after any failure, which is
         then detected sooner. ``ahead_s`` is how far the wall clock, which the agents have in
         common, is ahead of ``now``.
         """
-        self._stagger = share, ahead_s
+        self._stagger_params = interval_fraction, ahead_s
         for probe in self.probes.values():
-            probe.stagger(share, ahead_s, now)
+            probe.stagger(interval_fraction, ahead_s, now)
             if probe.state == "idle":
-                probe.timer_at = probe.next_at
+                probe.timer_at = probe.due_at
         self._timers.rebuild(self.probes.values())
 
     def _new_probe(self, monitor: Monitor, now: float) -> Probe:
         self._count_by_interval[monitor.interval_s] += 1
         return Probe(monitor, nth_phase(self._count_by_interval[monitor.interval_s] - 1), now)
 
-    def _check_soon(self, probes: Collection[Probe], now: float) -> None:
+    def _schedule_round(self, probes: Collection[Probe], now: float) -> None:
         """Request a check of each probe that is not due within a round, spread out by phase."""
         round_s = max(ROUND_DURATION_S, len(probes) / ROUND_RATE)
         by_server = Counter((probe.monitor.host, probe.monitor.port) for probe in probes)
         for probe in probes:
-            monitor, due_at = probe.monitor, probe.next_at
+            monitor, due_at = probe.monitor, probe.due_at
             if due_at > now + round_s:
                 # Keep many checks with long intervals from reaching one server at once.
-                usual_s = min(monitor.interval_s, by_server[monitor.host, monitor.port])
-                due_at = now + probe.phase * max(round_s, usual_s / ROUND_SPEEDUP_MAX)
+                usual_spread_s = min(monitor.interval_s, by_server[monitor.host, monitor.port])
+                due_at = now + probe.phase * max(round_s, usual_spread_s / ROUND_SPEEDUP_MAX)
                 probe.request_check(due_at)
             if probe.state == "idle":
                 probe.timer_at = due_at
@@ -167,20 +167,20 @@ class Schedule:
 
     # --------------------------------------------------------------------- starting checks
 
-    def next_at(self) -> float:
+    def next_due_at(self) -> float:
         """Return when `process_due` must next be called; a time in the past means immediately."""
-        return -NEVER if self.concurrency.can_dequeue() else self._timers.next_at()
+        return -NEVER if self.concurrency.can_dequeue() else self._timers.next_due_at()
 
     def process_due(self, now: float) -> tuple[list[RunningCheck], list[Check]]:
         """Process everything that is due; return the checks to cancel and the checks to start.
 
         Timeouts are already applied to the votes, and the checks to start already count as in
-        flight. One call starts at most `STARTS_MAX` checks; call again while `next_at` is not in
-        the future.
+        flight. One call starts at most `STARTS_MAX` checks; call again while `next_due_at` is not
+        in the future.
         """
         checks_to_cancel, self._abandoned_checks = self._abandoned_checks, []
         new_checks: list[Check] = []
-        timers, concurrency, horizon = self._timers, self.concurrency, now + EARLY_MARGIN_S
+        timers, concurrency, cutoff_at = self._timers, self.concurrency, now + EARLY_MARGIN_S
         concurrency.handshake_count = 0
         if concurrency.can_dequeue():
             # Alternate which queue goes first, so that neither can take all of the limit.
@@ -188,22 +188,22 @@ class Schedule:
             new_checks = [self._start(next_probe, now) for next_probe in islice(probes, STARTS_MAX)]
         while len(new_checks) < STARTS_MAX and (probe := timers.pop_unanswered(now)):
             if probe.vote.value == UP:
-                probe.second_at = probe.check.began_at + SLOW_FACTOR * (probe.round_trip_s or 0.0)
+                probe.second_at = probe.check.started_at + SLOW_FACTOR * (probe.round_trip_s or 0.0)
                 if probe.second_at <= now:
                     new_checks += self._start_second_check(probe, now)
             timers.set(probe, probe.next_event_at(self.stalled_s))
-        while len(new_checks) < STARTS_MAX and (probe := timers.pop_due(horizon)):
-            if probe.state == "idle" and concurrency.admits(probe):
+        while len(new_checks) < STARTS_MAX and (probe := timers.pop_due(cutoff_at)):
+            if probe.state == "idle" and concurrency.can_start(probe):
                 new_checks.append(self._start(probe, now))
             elif probe.state == "idle":
                 self._enqueue(probe)
-            elif probe.times_out_at(self.stalled_s) <= horizon:
-                checks_to_cancel += self._time_out(probe, now)
+            elif probe.times_out_at(self.stalled_s) <= cutoff_at:
+                checks_to_cancel += self._handle_timeout(probe, now)
             else:
-                if probe.second_at <= horizon:
+                if probe.second_at <= cutoff_at:
                     new_checks += self._start_second_check(probe, now)
-                if probe.cadence.next_at <= horizon:
-                    self.counts.skipped += probe.defer_slot(horizon)
+                if probe.cadence.next_slot_at <= cutoff_at:
+                    self.counts.skipped += probe.defer_slot(cutoff_at)
                 timers.set(probe, probe.next_event_at(self.stalled_s))
         return checks_to_cancel, new_checks
 
@@ -222,14 +222,14 @@ class Schedule:
             counts.missed += missed_count
         counts.started += 1
         concurrency.handshake_count += probe.check_type.is_costly
-        concurrency.in_flight += 1
-        if concurrency.in_flight > counts.in_flight_peak:  # noqa: PLR1730 (`max` is slow)
-            counts.in_flight_peak = concurrency.in_flight
+        concurrency.in_flight_count += 1
+        if concurrency.in_flight_count > counts.in_flight_peak:  # noqa: PLR1730 (`max` is slow)
+            counts.in_flight_peak = concurrency.in_flight_count
         event_at = probe.next_event_at(self.stalled_s)
-        if is_soon := event_at <= now + FOLLOW_UP_DELAY_S:
+        if is_due_soon := event_at <= now + FOLLOW_UP_DELAY_S:
             self._timers.set(probe, event_at)
-        if probe.vote.value == UP or not is_soon:
-            self._timers.new_checks.append((now, probe))
+        if probe.vote.value == UP or not is_due_soon:
+            self._timers.recent_checks.append((now, probe))
         return probe.check
 
     def _start_second_check(self, probe: Probe, now: float) -> tuple[Check, ...]:
@@ -245,29 +245,29 @@ class Schedule:
                 probe.second_at = now + HUNG_AFTER_S
             return ()
         if is_down:
-            self._retries.take(now + RETRY_S)
+            self._retries.consume(now + RETRY_S)
         else:
-            self._recheck_limit.take(now)
+            self._recheck_limit.consume(now)
             self.counts.rechecks += 1
         probe.vote.reason = probe.vote.reason or NO_RESPONSE_YET
         self.report.update(probe, now)
         if not is_down and probe.monitor.fall == 1:
             return ()
-        probe.second = Check(probe, now, now, now + probe.monitor.timeout_s, self.stalled_s)
+        probe.second_check = Check(probe, now, now, now + probe.monitor.timeout_s, self.stalled_s)
         self.counts.started += 1
-        self.concurrency.in_flight += 1
-        return (probe.second,)
+        self.concurrency.in_flight_count += 1
+        return (probe.second_check,)
 
     def _may_start_second_check(self, probe: Probe, now: float) -> bool:
         """Return whether the limits allow it, and the delay is the server's and not our own."""
         check, concurrency = probe.check, self.concurrency
         lacks_cpu = probe.check_type.is_costly and concurrency.is_overloaded
-        if lacks_cpu or concurrency.in_flight >= concurrency.in_flight_max:
+        if lacks_cpu or concurrency.in_flight_count >= concurrency.in_flight_max:
             return False
         local_s = self.stalled_s - check.stalled_s + check.delayed_s
         if probe.vote.value == DOWN:
             return not local_s and self._retries.next_at <= now + RETRY_S + RETRY_BURST / RETRY_RATE
-        is_server_slow = not local_s or now - check.began_at - local_s >= HUNG_AFTER_S
+        is_server_slow = not local_s or now - check.started_at - local_s >= HUNG_AFTER_S
         return is_server_slow and self._recheck_limit.next_at <= now
 
     # ----------------------------------------------------------------------- ending checks
@@ -299,10 +299,10 @@ class Schedule:
         self._end_check(probe, now)
         if result is RETRY_RESULT:
             probe.request_check(now + FOLLOW_UP_DELAY_S)
-            self._timers.set(probe, probe.next_at)
+            self._timers.set(probe, probe.due_at)
         elif result.healthy is False and probe.is_rate_limited(result):
             probe.suspected_at = NEVER
-            self._timers.set(probe, probe.next_at)
+            self._timers.set(probe, probe.due_at)
         else:
             probe.round_trip_s = round_trip_s
             self._apply_result(probe, result, now)
@@ -310,20 +310,20 @@ class Schedule:
                 self.report.request_diagnosis(probe, result.reason)
                 if probe.vote.has_passed and is_page_check(probe.monitor):
                     self._retry_if_down(probe, probe.page_retry_s(now), now)
-                    self._timers.set(probe, probe.next_at)
+                    self._timers.set(probe, probe.due_at)
 
     def _accept_second_check(self, check: Check) -> bool:
         """Let a second check supply the result; return False if it has been abandoned."""
         first_check = check.probe.check
-        if check.probe.second is check:
-            self._abandon(check)
+        if check.probe.second_check is check:
+            self._abandon_second_check(check)
             self._abandoned_checks += () if first_check.handle is None else (first_check.handle,)
         elif check.handle is None or first_check.handle is not check.handle:  # It was not promoted.
             return False
         first_check.sent_at, first_check.stalled_s = check.sent_at, check.stalled_s
         return True
 
-    def _time_out(self, probe: Probe, now: float) -> tuple[RunningCheck, ...]:
+    def _handle_timeout(self, probe: Probe, now: float) -> tuple[RunningCheck, ...]:
         """Fail the first check, and keep a second one running if its result is still needed."""
         check, monitor = probe.check, probe.monitor
         self.counts.timed_out += 1
@@ -332,39 +332,39 @@ class Schedule:
         probe.is_unreachable = probe.vote.has_passed and uses_network and not check.is_connected
         timeout = timed_out(monitor.time_limit_s if check.is_connected else monitor.timeout_s)
         result = (check.handle and check.handle.failure_so_far) or timeout
-        second_check, probe.second = probe.second, None
+        second_check, probe.second_check = probe.second_check, None
         checks_to_cancel = self._end_check(probe, now)
         self._apply_result(probe, result, now)
         if second_check and (probe.vote.state in FAILING_STATES or probe.is_unreachable):
             probe.promote_second_check(second_check, now)
             self._timers.set(probe, probe.next_event_at(self.stalled_s))
         elif second_check:
-            self._abandon(second_check)
+            self._abandon_second_check(second_check)
         elif probe.is_unreachable:
             self._retry_if_down(probe, probe.retry_s(now), now)
-            self._timers.set(probe, probe.next_at)
+            self._timers.set(probe, probe.due_at)
         return checks_to_cancel
 
     def _end_check(self, probe: Probe, now: float) -> tuple[RunningCheck, ...]:
         """End the probe's checks in flight, if any; return the first one for cancellation."""
         handle = probe.check.handle
-        if probe.second:
-            self._abandon(probe.second)
+        if probe.second_check:
+            self._abandon_second_check(probe.second_check)
         if probe.state in IN_FLIGHT:
-            self.concurrency.in_flight -= 1
+            self.concurrency.in_flight_count -= 1
             probe.end_check(now)
         return () if handle is None else (handle,)
 
-    def _abandon(self, second_check: Check) -> None:
-        second_check.probe.second = None
-        self.concurrency.in_flight -= 1
+    def _abandon_second_check(self, second_check: Check) -> None:
+        second_check.probe.second_check = None
+        self.concurrency.in_flight_count -= 1
         self._abandoned_checks += () if second_check.handle is None else (second_check.handle,)
 
     def _apply_result(self, probe: Probe, result: CheckResult, now: float) -> None:
         """Pass the result of an ended check to the vote, then request the checks that follow."""
         vote, monitor = probe.vote, probe.monitor
         was_down, had_reason = vote.value == DOWN, vote.reason is not None
-        vote.record(result, probe.check.began_at, now)
+        vote.record_result(result, probe.check.started_at, now)
         probe.status = getattr(result, "status", 0)
         if result.healthy:
             self.counts.passed += 1
@@ -380,7 +380,7 @@ class Schedule:
         is_refused = not result.healthy and result.reason == REFUSED
         if was_down and vote.value == UP and monitor.protocol == "tcp":
             self._recheck_down_on_port(monitor, now)
-        if probe.check.began_at >= probe.suspected_at:
+        if probe.check.started_at >= probe.suspected_at:
             probe.suspected_at = NEVER
             if result.healthy is False:
                 self._recheck_others_on_port(monitor, now)
@@ -399,8 +399,8 @@ class Schedule:
         # the https checks of servers without https would use up `RETRY_RATE`.
         elif is_refused and (vote.has_passed or not is_page_check(probe.monitor)):
             self._retry_if_down(probe, probe.retry_s(now), now)
-        if (next_at := probe.next_at) != probe.timer_at:
-            self._timers.set(probe, next_at)
+        if (next_check_at := probe.due_at) != probe.timer_at:
+            self._timers.set(probe, next_check_at)
 
     def _retry_if_down(self, probe: Probe, delay_s: float, now: float) -> None:
         """Request a check after ``delay_s``, or later if the limit on retries requires it.
@@ -408,8 +408,8 @@ class Schedule:
         Each retry is booked at `RETRY_S` from now, so the next one cannot be earlier than that.
         """
         retry_at = max(now + delay_s, self._retries.next_at)
-        if probe.vote.value == DOWN and retry_at < probe.next_at:
-            self._retries.take(now + RETRY_S)
+        if probe.vote.value == DOWN and retry_at < probe.due_at:
+            self._retries.consume(now + RETRY_S)
             probe.request_check(retry_at)
 
     # ---------------------------------------------------------------------------- rechecks
@@ -417,9 +417,9 @@ class Schedule:
     def recheck(self, monitor: Monitor, now: float) -> None:
         """Check a monitor as soon as the limit on rechecks allows, after any check in flight."""
         probe, recheck_at = self.probes.get(monitor), max(now, self._recheck_limit.next_at)
-        if probe is None or probe.state in ("constant", "queued") or probe.next_at <= recheck_at:
+        if probe is None or probe.state in ("constant", "queued") or probe.due_at <= recheck_at:
             return
-        self._recheck_limit.take(now)
+        self._recheck_limit.consume(now)
         self.counts.rechecks += 1
         probe.request_check(recheck_at)
         if probe.state == "idle":
@@ -450,18 +450,18 @@ class Schedule:
         probe = self.probes.get(monitor)
         if probe is None or probe.state == "constant":
             return True
-        if probe.state == "idle" and probe.check.began_at < since_at:
+        if probe.state == "idle" and probe.check.started_at < since_at:
             self.recheck(monitor, now)
         is_pending = probe.state in IN_FLIGHT or probe.vote.state in FAILING_STATES | RISING_STATES
-        return probe.check.began_at >= since_at and not is_pending
+        return probe.check.started_at >= since_at and not is_pending
 
-    def _recheck_others_on_port(self, failed: Monitor, now: float, gap_s: float = 0.0) -> None:
+    def _recheck_others_on_port(self, trigger: Monitor, now: float, gap_s: float = 0.0) -> None:
         """Recheck the other monitors on a port, unless that was done within ``gap_s``."""
-        host_port = failed.host, failed.port
+        host_port = trigger.host, trigger.port
         if not gap_s or self._port_rechecked_at.get(host_port, -NEVER) <= now - gap_s:
             self._port_rechecked_at[host_port] = now
             for monitor in self.monitors.by_host_port[host_port]:
-                if monitor is not failed:
+                if monitor is not trigger:
                     self.recheck(monitor, now)
 
     def _recheck_down_on_port(self, recovered_monitor: Monitor, now: float) -> None:
@@ -478,10 +478,10 @@ class Schedule:
 
     # ------------------------------------------------------------------------------ stalls
 
-    def record_stall(self, seconds: float, now: float) -> list[RunningCheck]:
+    def record_stall(self, stall_s: float, now: float) -> list[RunningCheck]:
         """Account for an event loop stall that ended at ``now``; return the checks to cancel."""
-        self.stalled_s += seconds
-        return self.discard_in_flight(now) if seconds >= LONG_STALL_S else []
+        self.stalled_s += stall_s
+        return self.discard_in_flight(now) if stall_s >= LONG_STALL_S else []
 
     def discard_in_flight(self, now: float) -> list[RunningCheck]:
         """Restart the checks in flight and begin a round; return the checks to cancel.
@@ -498,5 +498,5 @@ class Schedule:
                 probe.was_discarded = True
                 probe.request_check(now)
         self.report.begin_round(probes)
-        self._check_soon(probes, now)
+        self._schedule_round(probes, now)
         return checks_to_cancel

@@ -83,7 +83,7 @@ class Vote:
     """The check's own reason, while ``reason`` holds its diagnosis."""
     _failure_began_at: float = -math.inf
     """When the check of ``failed_at`` started."""
-    _streak: int = 0
+    _streak_length: int = 0
     """How many consecutive results have led to the current failing or rising state."""
 
     @property
@@ -91,7 +91,7 @@ class Vote:
         """Whether any check of this monitor has ever passed."""
         return self.passed_at != -math.inf
 
-    def record(self, result: CheckResult, began_at: float, now: float) -> None:
+    def record_result(self, result: CheckResult, began_at: float, now: float) -> None:
         """Apply the result of a check that started at ``began_at``."""
         self.checked_at = now
         transitions = TRANSITIONS[self.state]
@@ -128,10 +128,10 @@ class Vote:
         self.reason, self._diagnosed_reason = diagnosis, reason
 
     def _enter_state(self, state: VoteState, now: float) -> None:
-        self._streak = self._streak + 1 if state == self.state else 1
-        if state in FAILING_STATES and self._streak >= self.monitor.fall:
+        self._streak_length = self._streak_length + 1 if state == self.state else 1
+        if state in FAILING_STATES and self._streak_length >= self.monitor.fall:
             state = "down"
-        elif state in RISING_STATES and self._streak >= self.monitor.rise:
+        elif state in RISING_STATES and self._streak_length >= self.monitor.rise:
             state = "up"
         self.state = state
         if (value := TRANSITIONS[state].vote) != self.value:

@@ -13,7 +13,7 @@ from pathlib import Path
 from dnslb import __version__
 from dnslb.cli.framework.help_lookup import PAGES as HELP_PAGES, SUMMARY
 from dnslb.config.help_page_format import HelpPage, format_option
-from dnslb.config.reference import default_text, option_default, sections
+from dnslb.config.reference import default_text, flag_sections, option_default
 from dnslb.config.tables.table_keys import LB_KEYS
 from dnslbctl import cli, help_text
 from dnslbctl.usage import raft_usage
@@ -65,7 +65,7 @@ def dnslb_page() -> Iterator[str]:
     for command in HELP_PAGES.values():
         yield from command_section(command)
     yield ".SH FLAGS"
-    for title, flags in sections():
+    for title, flags in flag_sections():
         yield f".SS {text(title)}"
         for flag in flags:
             yield from item(format_option(flag), f"{flag.help} (default: {default_text(flag)})")
@@ -103,7 +103,7 @@ def dnslb_toml_page() -> Iterator[str]:
     example, *_ = re.findall(r"(?s)```toml\n(.*?)```", reference)
     yield from (".SH EXAMPLE", *literal_block(example.splitlines()))
     yield ".SH KEYS"
-    for title, flags in sections():
+    for title, flags in flag_sections():
         yield f".SS {text(title)}"
         for flag in flags:
             if flag.key:

@@ -14,7 +14,7 @@ from dnslb.cli.init.name_servers.local_servers import discover_local_servers
 from dnslb.cli.init.name_servers.local_zone_model import LocalZone
 from dnslb.cli.init.name_servers.named_conf import bind_zones
 from dnslb.cli.init.name_servers.nsd_knot_conf import knot_zones, nsd_zones
-from dnslb.cli.init.name_servers.powerdns_conf import read_powerdns
+from dnslb.cli.init.name_servers.powerdns_conf import read_powerdns_conf
 from dnslb.config.file_sd.targets import parse_targets
 from dnslb.errors import DnslbError, InvalidValue
 from tests.cli.init.name_servers.fake_host import KEY, SECRET, Write, proc, process, write
@@ -25,7 +25,7 @@ READERS: dict[str, Callable[[Path], Iterable[LocalZone]]] = {
     "named": bind_zones,
     "nsd": nsd_zones,
     "knot": knot_zones,
-    "pdns": lambda path: read_powerdns(path).files,
+    "pdns": lambda path: read_powerdns_conf(path).file_zones,
 }
 ZONE = 'zone "a.example" { type primary; file "/z/a"; };\n'
 SAMPLES = {
@@ -183,7 +183,7 @@ def test_knot_skips_sockets_and_uses_the_last_file_with_its_formatters(write: Wr
 
 
 def test_powerdns_reads_continued_lines_and_ports_of_addresses(write: Write) -> None:
-    config = read_powerdns(write("local-address=192.0.2.1,\\\n 127.0.0.1:54 # here\n"))
+    config = read_powerdns_conf(write("local-address=192.0.2.1,\\\n 127.0.0.1:54 # here\n"))
     assert config.address == ("127.0.0.1", 54)
 
 
@@ -202,8 +202,8 @@ def test_paths_of_a_chrooted_named_are_below_its_root(
     (jail / "etc/keys").symlink_to("/keys")
     process(proc, 7, "named", *args.replace("JAIL", str(jail)).split())
     a, b = discover_local_servers(proc, tmp_path).zones
-    assert (a.file, a.keys) == (jail / "var/named/a", (key,))
-    assert (b.file, b.keys) == (jail / "b", (jail / "run/named/session.key",))
+    assert (a.file, a.key_files) == (jail / "var/named/a", (key,))
+    assert (b.file, b.key_files) == (jail / "b", (jail / "run/named/session.key",))
 
 
 def test_no_zone_of_a_malformed_configuration_is_used(

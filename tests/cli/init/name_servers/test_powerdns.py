@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.cli.init.name_servers.local_servers import LocalNameServers
-from dnslb.cli.init.name_servers.powerdns_conf import read_powerdns
+from dnslb.cli.init.name_servers.powerdns_conf import read_powerdns_conf
 from dnslb.cli.init.zone_location import find_location
 from tests.system.servers.pdns import Pdns, pdns, pdns_server
 
@@ -37,7 +37,7 @@ async def test_init_names_the_flags_for_the_enabled_interface(
         f"launch=gsqlite3\nlocal-address=127.0.0.1:{pdns.port}\napi-key=hunter2\n{settings}\n"
     )
     location = await find_location(
-        "www.example.org", LocalNameServers(databases=[read_powerdns(path)]), None
+        "www.example.org", LocalNameServers(databases=[read_powerdns_conf(path)]), None
     )
     assert location.advice.endswith(suffix)
     assert ("Set api=yes" in location.advice) is (settings == "")

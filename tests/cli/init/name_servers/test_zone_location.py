@@ -12,7 +12,7 @@ from dnslb.cli.init.name_servers.local_servers import discover_local_servers
 from dnslb.cli.init.name_servers.local_zone_model import ConfigPermissionError, LocalZone
 from dnslb.cli.init.name_servers.named_conf import bind_zones
 from dnslb.cli.init.name_servers.nsd_knot_conf import knot_zones, nsd_zones
-from dnslb.cli.init.name_servers.powerdns_conf import read_powerdns
+from dnslb.cli.init.name_servers.powerdns_conf import read_powerdns_conf
 from dnslb.errors import DnslbError
 from tests.cli.init.name_servers.fake_host import KEY, SECRET, Write, proc, process, write
 
@@ -47,13 +47,13 @@ def test_named_zone_is_found_with_its_update_key_file(write: Write, policy: str)
     )
     zone = zone_of(path)
     assert (zone.zone, zone.server, zone.address) == ("example.org", "named", ("127.0.0.1", 5353))
-    assert zone.keys == (key,)
+    assert zone.key_files == (key,)
     assert zone.file == Path("/var/cache/bind/db.example")
 
 
 def test_named_update_policy_local_uses_the_session_key(write: Write) -> None:
     path = write('zone a.example { type master; file "/x/a"; update-policy local; };')
-    assert zone_of(path).keys == (Path("/run/named/session.key"),)
+    assert zone_of(path).key_files == (Path("/run/named/session.key"),)
 
 
 def test_static_named_zone_uses_rndc_reload(write: Write) -> None:
@@ -63,14 +63,18 @@ def test_static_named_zone_uses_rndc_reload(write: Write) -> None:
             'zone a.example { type master; file "a"; };'
         )
     )
-    assert (zone.keys, zone.reload, zone.address) == ((), "rndc reload {zone}", ("192.0.2.53", 54))
+    assert (zone.key_files, zone.reload_command, zone.address) == (
+        (),
+        "rndc reload {zone}",
+        ("192.0.2.53", 54),
+    )
     assert not zone.is_dynamic
 
 
 def test_named_zone_with_address_based_updates_is_dynamic_without_keys(write: Write) -> None:
     text = "zone a.example { type master; file a; allow-update { 127.0.0.1; }; };"
     zone = zone_of(write(text))
-    assert (zone.keys, zone.is_dynamic) == ((), True)
+    assert (zone.key_files, zone.is_dynamic) == ((), True)
     assert not zone_of(write(text.replace("127.0.0.1", "none"))).is_dynamic
 
 
@@ -89,8 +93,8 @@ def test_named_views_yield_one_zone_each_with_their_own_keys(write: Write) -> No
         'view outside { allow-update { none; }; zone a.example { type master; file "a"; }; };'
     )
     inside_zone, outside_zone = bind_zones(path)
-    assert (inside_zone.view, inside_zone.keys) == ("inside", (path,))
-    assert (outside_zone.view, outside_zone.keys) == ("outside", ())
+    assert (inside_zone.view, inside_zone.key_files) == ("inside", (path,))
+    assert (outside_zone.view, outside_zone.key_files) == ("outside", ())
 
 
 def test_missing_recursive_or_malformed_configuration_is_an_error(
@@ -122,7 +126,7 @@ def test_nsd_zones_are_read_from_configuration_includes_and_zone_list(write: Wri
     a, b, c = sorted(nsd_zones(path), key=lambda zone: zone.zone)
     zones = path.parent / "zones"
     assert (a.zone, a.file, a.address) == ("a.example", zones / "a", ("127.0.0.1", 5300))
-    assert a.reload == f"nsd-control -c {path} reload {{zone}}"
+    assert a.reload_command == f"nsd-control -c {path} reload {{zone}}"
     assert (b.zone, b.primaries) == ("b.example", ("192.0.2.9",))
     assert (c.zone, c.file) == ("c.example", zones / "c/c.example.zone")
 
@@ -130,7 +134,7 @@ def test_nsd_zones_are_read_from_configuration_includes_and_zone_list(write: Wri
 def test_nsd_without_remote_control_is_reloaded_by_systemctl(write: Write) -> None:
     path = write("remote-control:\n  control-enable: no\nzone:\n  name: a.b\n  zonefile: a\n")
     (zone,) = nsd_zones(path)
-    assert zone.reload == "systemctl reload nsd"
+    assert zone.reload_command == "systemctl reload nsd"
 
 
 def test_knot_zones_are_read_with_keys_files_and_primaries(write: Write) -> None:
@@ -147,10 +151,10 @@ def test_knot_zones_are_read_with_keys_files_and_primaries(write: Write) -> None
         "  - domain: c.example\n    master: first\n"
     )
     a, b, c = knot_zones(path)
-    assert (a.zone, a.keys, a.address) == ("a.example", (key,), ("127.0.0.1", 5300))
+    assert (a.zone, a.key_files, a.address) == ("a.example", (key,), ("127.0.0.1", 5300))
     assert SECRET not in repr(a)
-    assert (b.zone, b.keys, b.file) == ("b.example", (), Path("/zones/b"))
-    assert b.reload == f"knotc -c {path} zone-reload {{zone}}"
+    assert (b.zone, b.key_files, b.file) == ("b.example", (), Path("/zones/b"))
+    assert b.reload_command == f"knotc -c {path} zone-reload {{zone}}"
     assert c.primaries == ("192.0.2.9",)
 
 
@@ -159,12 +163,14 @@ def test_powerdns_database_and_bind_backend_zones_are_detected(write: Write) -> 
     write('zone "a.example" { type master; file "/zones/a"; };', "named.conf")
     write("launch+=bind\nbind-config=HERE/named.conf\n", "more/bind.conf")
     path = write("launch=gmysql:main\ninclude-dir=HERE/more\nlocal-port=5300\n", "pdns.conf")
-    powerdns = read_powerdns(path)
+    powerdns = read_powerdns_conf(path)
     assert (powerdns.address, powerdns.has_database) == (("127.0.0.1", 5300), True)
     assert not powerdns.accepts_updates
-    (zone,) = powerdns.files
+    (zone,) = powerdns.file_zones
     assert (zone.server, zone.file) == ("PowerDNS", Path("/zones/a"))
-    assert zone.reload == f"pdns_control --config-dir={path.parent} bind-reload-now {{zone}}"
+    assert (
+        zone.reload_command == f"pdns_control --config-dir={path.parent} bind-reload-now {{zone}}"
+    )
 
 
 # ------------------------------------------------------------------------------------ the machine

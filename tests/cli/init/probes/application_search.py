@@ -10,14 +10,18 @@ import trio.testing
 
 from dnslb.cli.init.dns_queries import ExistingRecords
 from dnslb.cli.init.findings import describe_findings, findings_of
-from dnslb.cli.init.probes.application_check import ApplicationCheck, Send, find_application_check
+from dnslb.cli.init.probes.application_check import (
+    ApplicationCheck,
+    RequestSender,
+    find_application_check,
+)
 from dnslb.cli.init.probes.web_probe import WebProber, WebProbeResult
 from dnslb.cli.init.survey import SurveyedName
 from dnslb.cli.init.zone_location import ZoneLocation
 from dnslb.model.balancers.auto_checks import (
     AutoCheck,
     DetectionResult,
-    endpoints_of,
+    expand_check,
     template_endpoint,
 )
 from dnslb.sources.prober.checks.web import http
@@ -42,7 +46,7 @@ def is_healthy(auto_check: AutoCheck, layout: str, keys: Keys) -> bool:
     """Run the HTTP checks that the daemon derives from ``keys``."""
     server = template_endpoint(layout, B, keys.path or "/")
     monitors = [
-        endpoint.monitor for endpoint in endpoints_of(server, auto_check, keys.options_path)
+        endpoint.monitor for endpoint in expand_check(server, auto_check, keys.options_path)
     ]
     http_monitors = [
         replace(monitor, port=auto_check.port) for monitor in monitors if monitor.protocol == "http"
@@ -50,7 +54,7 @@ def is_healthy(auto_check: AutoCheck, layout: str, keys: Keys) -> bool:
     return all(trio.run(http.check, monitor).healthy for monitor in http_monitors)
 
 
-def simulate_search(send: Send, *servers: str) -> ApplicationCheck:
+def simulate_search(send: RequestSender, *servers: str) -> ApplicationCheck:
     clock = trio.testing.MockClock(autojump_threshold=0)
     return trio.run(find_application_check, send, servers, clock=clock)
 
@@ -61,7 +65,7 @@ ADDRESS = "192.0.2.1"
 def website(check: ApplicationCheck, name: str = "www.example.org") -> SurveyedName:
     detections = (DetectionResult("http", ADDRESS, 200),)
     location = ZoneLocation("example.org", "", (), {"provider": "file"})
-    probe_result = WebProbeResult(detections, AutoCheck("http", 80), application=check)
+    probe_result = WebProbeResult(detections, AutoCheck("http", 80), app_check=check)
     return SurveyedName(name, location, ExistingRecords((ADDRESS,)), web=probe_result)
 
 

@@ -17,10 +17,10 @@ from dnslb.cli.init.probes import service_probe
 from dnslb.cli.init.probes.application_check import (
     REQUESTS_MAX,
     ApplicationCheck,
-    Failure,
+    SendError,
     find_application_check,
 )
-from dnslb.cli.init.probes.proxied_paths import LocalProxy
+from dnslb.cli.init.probes.proxied_paths import ProxyConfig
 from dnslb.cli.init.probes.service_probe import choose_check
 from dnslb.cli.init.probes.web_probe import WebProber, WebProbeResult
 from dnslb.model.balancers.auto_checks import AutoCheck
@@ -234,7 +234,7 @@ def test_search_continues_if_the_requested_page_does_not_work(
         return await prober.probe(layout, [A, B], path)
 
     result = trio.run(probe)
-    assert result.keys == keys
+    assert result.settings == keys
     assert (result.auto_check is not None) == bool(keys)
     assert not result.lost
 
@@ -266,7 +266,7 @@ async def test_site_on_another_port_is_searched_in_the_same_way(
     monkeypatch.setattr(service_probe, "GREETING_WAIT_S", 0.0)
     check = await choose_check(layout, [A, B], auto_check.port, given_path, WebProber({}))
     assert check.url(A, auto_check.port) == f"http://{A}:{auto_check.port}{path}"
-    assert check.keys.get("method") == method
+    assert check.settings.get("method") == method
 
 
 async def test_given_path_that_does_not_exist_is_not_accepted_as_healthy(
@@ -323,9 +323,9 @@ def test_health_path_that_fails_on_one_working_server_is_not_chosen(status: int)
 
 @pytest.mark.parametrize("response", [respond(500), respond(503), "error", "timeout"])
 def test_options_is_not_chosen_if_one_working_server_rejects_it(
-    response: ClientResponse | Failure,
+    response: ClientResponse | SendError,
 ) -> None:
-    async def send(server: str, method: Method, path: str) -> ClientResponse | Failure:
+    async def send(server: str, method: Method, path: str) -> ClientResponse | SendError:
         return response if (server, method) == (B, "OPTIONS") else application(method, path)
 
     check = simulate_search(send, A, B)
@@ -336,11 +336,11 @@ def test_options_is_not_chosen_if_one_working_server_rejects_it(
 @pytest.mark.parametrize("outage", [respond(502), respond(503), "timeout"])
 @pytest.mark.parametrize("down_server", [A, B])
 def test_application_that_is_down_on_one_server_is_named_and_does_not_weaken_the_check(
-    outage: ClientResponse | Failure, down_server: str
+    outage: ClientResponse | SendError, down_server: str
 ) -> None:
     request_counts: Counter[str] = Counter()
 
-    async def send(server: str, method: Method, path: str) -> ClientResponse | Failure:
+    async def send(server: str, method: Method, path: str) -> ClientResponse | SendError:
         request_counts[server] += 1
         await trio.sleep(5 if server == down_server and outage == "timeout" else 0)
         is_cached = (method, path) == ("GET", "/")
@@ -382,7 +382,7 @@ def test_pages_and_api_of_separate_upstreams_are_both_checked(
         return ClientResponse(status, {"server": "nginx"}, path.encode())
 
     check = trio.run(
-        find_application_check, send, [A], "", "", LocalProxy({"/": "pages", "/api": "api"})
+        find_application_check, send, [A], "", "", ProxyConfig({"/": "pages", "/api": "api"})
     )
     assert (keys_of(check), check.unchecked_routes) == (keys, ())
     assert check.as_single_request().unchecked_routes == (unchecked_path,)
@@ -441,7 +441,7 @@ def test_search_sends_the_proxy_header_if_the_server_expects_it(
     async def probe() -> dict[str, object]:
         prober = WebProber({A: ["example.org"]})
         await prober.load_ca_certificates()
-        return (await prober.probe("example.org", [A])).keys
+        return (await prober.probe("example.org", [A])).settings
 
     with nginx(tmp_path, config):
         keys = trio.run(probe)

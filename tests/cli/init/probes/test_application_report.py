@@ -7,8 +7,8 @@ import sys
 import pytest
 
 from dnslb.cli.init.findings import print_findings
-from dnslb.cli.init.probes.application_check import ApplicationCheck, Evidence
-from dnslb.cli.init.probes.proxied_paths import LocalProxy
+from dnslb.cli.init.probes.application_check import ApplicationCheck, Exchange
+from dnslb.cli.init.probes.proxied_paths import ProxyConfig
 from dnslb.cli.init.render import render_config
 from dnslb.model.checks.http_options import Method
 from dnslb.net.http.client import ClientResponse
@@ -21,8 +21,8 @@ from tests.cli.init.probes.application_search import (
 PHP_HEADERS = {"x-powered-by": "PHP/8.2"}
 
 
-def evidence(method: Method, headers: dict[str, str]) -> Evidence:
-    return Evidence(method, "/", ClientResponse(200, headers, b""))
+def evidence(method: Method, headers: dict[str, str]) -> Exchange:
+    return Exchange(method, "/", ClientResponse(200, headers, b""))
 
 
 def test_report_notes_that_a_missing_front_page_counts_as_healthy():
@@ -42,14 +42,14 @@ def test_check_without_a_known_weakness_is_only_described(capsys, headers):
 
 @pytest.mark.parametrize("status", [204, 404, 405])
 def test_report_explains_an_error_status_in_response_to_options(status):
-    options = Evidence("OPTIONS", "/", ClientResponse(status, {}, b""))
+    options = Exchange("OPTIONS", "/", ClientResponse(status, {}, b""))
     report = describe_application_check(ApplicationCheck(options=options))
     assert (f"(returns {status}; this status counts as healthy)" in report) == (status != 204)
 
 
 def test_unchecked_upstream_is_named():
     check = ApplicationCheck(
-        options=evidence("OPTIONS", {}), proxy=LocalProxy({"/": "a", "/api": "b"})
+        options=evidence("OPTIONS", {}), proxy=ProxyConfig({"/": "a", "/api": "b"})
     )
     assert "forwards /api, which dnslb does not check" in describe_application_check(check)
 

@@ -41,7 +41,7 @@ async def survey_port(port: int, path: str = "") -> SurveyedName:
 def no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
     """Skip the waits for a greeting, for servers that send none."""
     monkeypatch.setattr(service_probe, "GREETING_WAIT_S", 0.0)
-    monkeypatch.setattr(service_probe, "LATE_GREETING_S", 0.0)
+    monkeypatch.setattr(service_probe, "LATE_GREETING_WAIT_S", 0.0)
 
 
 def responder(request: bytes, response: bytes, requests: list[bytes]) -> endpoints.Serve:

@@ -157,7 +157,7 @@ def test_init_warns_exactly_if_the_check_misses_a_stopped_application(
 ) -> None:
     (auto_check, directory), layout = server, LAYOUTS[name]
     proc_dir = directory if proxy_location == "local" else directory / "none"
-    monkeypatch.setattr(web_probe, "read_local_proxy", partial(read_local_proxy, proc=proc_dir))
+    monkeypatch.setattr(web_probe, "read_local_proxy", partial(read_local_proxy, proc_dir=proc_dir))
     check = find_check(auto_check, name, layout.path)
     warnings = " ".join(warnings_of(website(check)))
     assert layout.warning in warnings

@@ -10,7 +10,7 @@ import pytest
 from dnslb.config.tables.kubernetes_source import KubernetesSource
 from dnslb.daemon.endpoints import name_discovery
 from dnslb.daemon.endpoints.kubernetes_discovery import watch
-from dnslb.daemon.endpoints.kubernetes_discovery.declaring_objects import read_object
+from dnslb.daemon.endpoints.kubernetes_discovery.declaring_objects import parse_object
 from dnslb.daemon.endpoints.kubernetes_discovery.requests import SourceRequest
 from dnslb.daemon.endpoints.name_reader import read_names_once
 from dnslb.model.balancers.discovered_names import DECLARED
@@ -19,7 +19,7 @@ from dnslb.model.balancers.name_admission import admit
 from dnslb.model.state.decision_settings import Settings
 from dnslb.net.backoff import Backoff
 from dnslb.net.kubernetes import connection
-from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigChoice
+from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigSelector
 from tests.doubles.name_leader import NameLeader
 from tests.doubles.name_tables import (
     DOMAIN,
@@ -179,7 +179,7 @@ async def test_single_reading_resolves_host_names_except_those_in_the_domain(kub
     settings = Settings(
         (), name_tables=(name_table(f"k8s://{kube.name}/ingresses?publish=external"),)
     )
-    kubeconfigs = KubeconfigChoice(kube.kubeconfig([READ_ALL_RULE]))
+    kubeconfigs = KubeconfigSelector(kube.kubeconfig([READ_ALL_RULE]))
     discovered, problems = await read_names_once(settings, lambda: resolver, kubeconfigs)
     assert {key: rows[1:] for key, rows in discovered.items()} == {
         DECLARED + WEB: (Target(A, name="lb.cloud.example"),)
@@ -199,7 +199,7 @@ async def test_single_reading_resolves_host_names_except_those_in_the_domain(kub
 def test_malformed_object_keeps_its_last_declaration(fields):
     raw = json.dumps({"metadata": {"namespace": "shop", "name": "web"}, **fields}).encode()
     call = SourceRequest("list", KubernetesSource("ingresses", "*"))
-    _, decoded = read_object(call, msgspec.Raw(raw))
+    _, decoded = parse_object(call, msgspec.Raw(raw))
     table, stored = name_table(FRA_SOURCE), {WEB: (declaration(FRA_SOURCE, A),)}
     names, (refusal,) = admit(
         table, [table], stored, {FRA_SOURCE: [decoded.declaration]}, (), lambda *_: ""

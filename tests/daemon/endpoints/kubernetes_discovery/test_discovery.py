@@ -69,7 +69,7 @@ class Leader:
 
     def _store(self, discovered: DiscoveredTargets) -> None:
         self.results.append(discovered)
-        self.discovery.use_stored(discovered)
+        self.discovery.set_stored_targets(discovered)
 
     @property
     def targets(self) -> list[Target]:
@@ -251,7 +251,7 @@ async def test_missing_permission_is_named_and_the_advised_role_fixes_it(kube: N
     create_object(kube, "ingresses", "front")
     set_addresses(kube, "ingresses", "front", A)
     async with running_leader(f"k8s://{kube.name}/ingresses/front", kube.kubeconfig([])) as leader:
-        leader.discovery.use_stored({f"k8s://{kube.name}/ingresses/front": (Target(B),)})
+        leader.discovery.set_stored_targets({f"k8s://{kube.name}/ingresses/front": (Target(B),)})
         await leader.wait_until(lambda: 'cannot list resource "ingresses"' in leader.alert)
         assert f"system:serviceaccount:{kube.name}:dnslb" in leader.alert
         assert leader.addresses == [B]
@@ -283,7 +283,7 @@ async def test_expired_version_causes_a_new_list_and_no_alert(
     create_object(kube, "gateways", "front")
     set_addresses(kube, "gateways", "front", A)
     kubeconfig = kube.kubeconfig([READ_ALL_RULE])
-    real_list, real_raise = SourceWatch._list, SourceRequest.raise_failure
+    real_list, real_raise = SourceWatch._relist, SourceRequest.raise_failure
     statuses: list[int] = []
     failures: list[object] = []
 
@@ -298,7 +298,7 @@ async def test_expired_version_causes_a_new_list_and_no_alert(
         statuses.append(response.status)
         real_raise(self, response)
 
-    monkeypatch.setattr(SourceWatch, "_list", list_with_old_version)
+    monkeypatch.setattr(SourceWatch, "_relist", list_with_old_version)
     monkeypatch.setattr(SourceRequest, "raise_failure", record)
     monkeypatch.setattr(SourceWatch, "_set_failure", lambda _, failure: failures.append(failure))
     async with running_leader(f"k8s://{kube.name}/gateways/front", kubeconfig) as leader:
@@ -365,7 +365,7 @@ async def test_source_in_a_pod_uses_the_service_account_once_it_is_mounted(
     nodes.add(1)
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", HOST)
     monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(kube.server.port))
-    in_pod = partial(connection.ApiServerConnection, service_account=tmp_path)
+    in_pod = partial(connection.ApiServerConnection, service_account_dir=tmp_path)
     monkeypatch.setattr(connection, "ApiServerConnection", in_pod)
     async with running_leader(nodes.url, None) as leader:
         await leader.wait_until(lambda: "in a pod, mount the service account token" in leader.alert)

@@ -13,7 +13,7 @@ from dnslb.daemon.endpoints.kubernetes_discovery import watch
 from dnslb.daemon.endpoints.kubernetes_discovery.requests import RESOURCES, SourceRequest
 from dnslb.daemon.endpoints.name_sources import KubernetesNameSource
 from dnslb.errors import KubernetesTemporary
-from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigChoice
+from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigSelector
 from dnslb.net.kubernetes.request_response_types import ApiResponse
 
 
@@ -67,7 +67,7 @@ def server() -> Server:
 @pytest.fixture
 def source(server: Server, monkeypatch: pytest.MonkeyPatch) -> watch.SourceWatch:
     monkeypatch.setattr(watch, "ApiSession", lambda _connect: server)
-    return watch.SourceWatch(KubernetesSource("nodes"), KubeconfigChoice())
+    return watch.SourceWatch(KubernetesSource("nodes"), KubeconfigSelector())
 
 
 async def run_for(source: watch.SourceWatch | KubernetesNameSource, seconds: float) -> None:
@@ -111,7 +111,7 @@ async def test_watches_that_end_at_once_are_spaced_out_and_reported(
 
 @pytest.mark.usefixtures("source")
 async def test_names_follow_the_lists_while_watches_end_at_once(server, autojump_clock) -> None:
-    names = KubernetesNameSource("k8s://*/ingresses", KubeconfigChoice(), lambda: None)
+    names = KubernetesNameSource("k8s://*/ingresses", KubeconfigSelector(), lambda: None)
     server.watch_s = 0.0
     await run_for(names, 75)
     assert "detected late" in names.problem.sentence

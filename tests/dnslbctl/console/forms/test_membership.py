@@ -254,7 +254,7 @@ def test_member_alert_navigates_to_that_member(daemon: Daemon) -> None:
         await driver.wait_text("Remove a member", "to confirm")
         await driver.press("escape", "enter")
         assert driver.console.lists.active == "members"
-        assert driver.console.selection.key() == "ams-3"
+        assert driver.console.selection.row_key() == "ams-3"
 
     run_console(daemon.path, scenario)
 

@@ -41,7 +41,7 @@ STATUS = make_status(
 
 def test_every_address_is_listed_and_only_these_are_approved() -> None:
     model = ViewModel()
-    model.apply(snapshot(STATUS))
+    model.apply_event(snapshot(STATUS))
     alert = model.status["attention"][0]
     form = bulk_approval_form(alert["sentence"], model.held_changes_of_alert(alert))
     request_preview(form, model, STATUS)
@@ -68,7 +68,7 @@ def test_held_changes_of_outage_are_found_with_older_daemon() -> None:
     for alert in event["status"]["attention"]:
         del alert["about"]
     model = ViewModel()
-    model.apply(event)
+    model.apply_event(event)
     assert [
         change["id"] for change in model.held_changes_of_alert(model.status["attention"][0])
     ] == [*IDS]
@@ -99,6 +99,6 @@ def test_enter_on_outage_navigates_to_failed_endpoint(daemon: Daemon) -> None:
         await driver.wait_text("26 of 40")
         await driver.press("enter")
         assert driver.console.lists.active == "endpoints"
-        assert driver.console.selection.key() == ("api", "tcp://192.0.0.1:80")
+        assert driver.console.selection.row_key() == ("api", "tcp://192.0.0.1:80")
 
     run_console(daemon.path, scenario)

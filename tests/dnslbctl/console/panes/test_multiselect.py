@@ -127,7 +127,9 @@ def test_a_site_is_drained_from_its_row(daemon: Daemon) -> None:
     )
 
     async def scenario(driver: ConsoleDriver) -> None:
-        await driver.wait_until(lambda: driver.console.selection.key() == ("site-degraded", "fra"))
+        await driver.wait_until(
+            lambda: driver.console.selection.row_key() == ("site-degraded", "fra")
+        )
         await driver.press("d")
         await driver.write("power")
         await driver.wait_text("site fra", "withdraws 1 endpoint from 1 name")

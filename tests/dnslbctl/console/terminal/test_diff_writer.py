@@ -63,7 +63,7 @@ def test_unchanged_content_is_resent_only_after_terminal_change() -> None:
         screen.filter_unchanged(output.replace("12s", "13s"))
         == "\x1b[3;10H\x1b[0;1;38;5;9m3\x1b[m\x1b[1;1H"
     )
-    screen.is_known = False
+    screen.is_in_sync = False
     assert screen.filter_unchanged(output) == full_output
     assert "for 12s" in screen.filter_unchanged(f"\x1b[?1049h{output}")
 

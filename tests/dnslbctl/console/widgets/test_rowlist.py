@@ -54,7 +54,9 @@ def test_cursor_returns_to_worst_row_after_followed_alert_resolves(daemon: Daemo
     daemon.fake_ops.set_status(replace(BUSY_STATUS, attention=(alert,)))
 
     async def interact(driver: ConsoleDriver) -> None:
-        await driver.wait_until(lambda: driver.console.selection.key() == ("outage", "192.0.2.12"))
+        await driver.wait_until(
+            lambda: driver.console.selection.row_key() == ("outage", "192.0.2.12")
+        )
         await driver.press("enter")
         await driver.press("1", "2")
         assert "192.0.2.12" in cursor_line(driver)
@@ -197,12 +199,15 @@ def test_enter_on_alert_navigates_to_its_subject(daemon: Daemon) -> None:
         await driver.press("y")
         assert driver.console.clipboard == "198.51.100.10 198.51.100.11"
         await driver.press("enter")
-        assert (driver.console.lists.active, driver.console.selection.key()) == (
+        assert (driver.console.lists.active, driver.console.selection.row_key()) == (
             "changes",
             "5f1c9a02",
         )
         await driver.press("1", "down", "enter")
-        assert (driver.console.lists.active, driver.console.selection.key()) == ("members", "ams-3")
+        assert (driver.console.lists.active, driver.console.selection.row_key()) == (
+            "members",
+            "ams-3",
+        )
         await driver.press("1", "down", "down", "enter")
         await driver.wait_text("dnslbctl why api.example.org", "in DNS   192.0.2.10")
 

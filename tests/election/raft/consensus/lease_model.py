@@ -78,7 +78,7 @@ class LeaseModel:
         now = member.clock(self.true_s)
         member.largest_lease_s = max(member.largest_lease_s, lease_s)
         return LeaseState.at_startup(
-            member.id, at=now, lease_s=lease_s, largest_s=member.largest_lease_s
+            member.id, now=now, lease_s=lease_s, longest_s=member.largest_lease_s
         )
 
     def promise(self, one: Member, lease_s: float, *, entries_only: bool) -> None:
@@ -87,13 +87,13 @@ class LeaseModel:
 
     def candidate_lease_state(self, one: Member, release: LeaseRelease | None) -> LeaseState:
         return one.lease_state.become_candidate(
-            one.term, at=one.clock(self.true_s), release=release
+            one.term, now=one.clock(self.true_s), release=release
         )
 
     def read_vote(self, one: Member, message: Message) -> None:
         now = one.clock(self.true_s)
         one.lease_state = one.lease_state.record_vote(
-            message.term, left_s=message.value_s, now_boot=now
+            message.term, wait_s=message.value_s, now_boot=now
         )
 
     def begin_round(self, one: Member) -> None:

@@ -54,13 +54,13 @@ class LeaseRules:
     """The effect of each step on a lease book. An ablation overrides one of these methods."""
 
     start: Callable[[str, int], LeaseState] = lambda member_id, at: LeaseState.at_startup(
-        member_id, at=at, lease_s=LEASE_S, largest_s=LEASE_S
+        member_id, now=at, lease_s=LEASE_S, longest_s=LEASE_S
     )
     campaign: Callable[[LeaseState, int, int, LeaseRelease | None], LeaseState] = (
-        lambda book, term, at, release: book.become_candidate(term, at=at, release=release)
+        lambda book, term, at, release: book.become_candidate(term, now=at, release=release)
     )
     vote: Callable[[LeaseState, Message, int], LeaseState] = lambda book, note, at: (
-        book.record_vote(note.term, left_s=note.value_s, now_boot=at)
+        book.record_vote(note.term, wait_s=note.value_s, now_boot=at)
     )
     acknowledge: Callable[[LeaseState, Message, int], LeaseState] = lambda book, note, at: (
         book.acknowledge(note.source, term=note.term, round_number=note.round_number)
@@ -91,8 +91,8 @@ def initial_state(crashes: int) -> ClusterState:
     """
     a, b, c = (LeaseState(voter, LEASE_S, promised_until=-math.inf) for voter in VOTERS)
     leader = (
-        a.become_candidate(1, at=0)
-        .record_vote(1, left_s=0.0, now_boot=0)
+        a.become_candidate(1, now=0)
+        .record_vote(1, wait_s=0.0, now_boot=0)
         .become_leader()
         .begin_heartbeat_round(now_boot=0)
     )

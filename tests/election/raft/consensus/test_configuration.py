@@ -15,7 +15,7 @@ from dnslb.election.raft.consensus.log import (
     RaftConfiguration,
     RaftServer,
     change_refusal_reason,
-    from_bytes,
+    decode_change,
     majority,
     to_bytes,
 )
@@ -29,8 +29,8 @@ THREE_MEMBERS = RaftConfiguration("cd", 7, (A, B, C))
 
 def test_configuration_lists_voters_finds_members_and_computes_majorities() -> None:
     assert THREE_MEMBERS.voters == {"a", "b"}
-    assert THREE_MEMBERS.find("c") == C
-    assert THREE_MEMBERS.find("d") is None
+    assert THREE_MEMBERS.member("c") == C
+    assert THREE_MEMBERS.member("d") is None
     assert [majority(count) for count in (1, 2, 3, 4, 5)] == [1, 2, 2, 3, 3]
 
 
@@ -126,7 +126,7 @@ def test_change_of_at_most_one_voter_is_allowed(new_config: RaftConfiguration) -
 
 def test_membership_change_encoding_round_trips() -> None:
     change = ConfigurationChange(RaftConfiguration(), THREE_MEMBERS)
-    assert from_bytes(to_bytes(change)) == change
+    assert decode_change(to_bytes(change)) == change
 
 
 @pytest.mark.parametrize(
@@ -135,7 +135,7 @@ def test_membership_change_encoding_round_trips() -> None:
 )
 def test_malformed_membership_change_bytes_are_rejected(data: bytes) -> None:
     with pytest.raises(InvalidValue):
-        from_bytes(data)
+        decode_change(data)
 
 
 def test_decoded_membership_change_is_validated() -> None:
@@ -143,15 +143,15 @@ def test_decoded_membership_change_is_validated() -> None:
         b"nonvoter", b"gonvoter"
     )
     with pytest.raises(InvalidValue):
-        from_bytes(data)
+        decode_change(data)
     same_address = to_bytes(ConfigurationChange(RaftConfiguration(), THREE_MEMBERS)).replace(
         b"localhost:2", b"localhost:1"
     )
     with pytest.raises(InvalidValue, match="the same address"):
-        from_bytes(same_address)
+        decode_change(same_address)
 
 
 @given(st.binary(max_size=80))
 def test_arbitrary_bytes_decode_to_a_change_or_raise_invalid_value(data: bytes) -> None:
     with contextlib.suppress(InvalidValue):
-        assert isinstance(from_bytes(data), ConfigurationChange)
+        assert isinstance(decode_change(data), ConfigurationChange)

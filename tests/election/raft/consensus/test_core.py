@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.election.raft.consensus.context import RaftSettings
-from dnslb.election.raft.consensus.lease import LAN_TIMINGS, promise_s
+from dnslb.election.raft.consensus.lease import LAN_TIMINGS, promise_duration_s
 from dnslb.election.raft.consensus.log import (
     COMMAND_BYTES_MAX,
     RaftEntry,
@@ -24,7 +24,7 @@ from dnslb.election.raft.consensus.proposals import PENDING_MAX
 from dnslb.errors import CommandRefused, StoreError
 from tests.election.raft.member_harness import MemberHarness, configuration, fill_log, member
 
-PROMISE_S = promise_s(LAN_TIMINGS.lease_s)
+PROMISE_S = promise_duration_s(LAN_TIMINGS.lease_s)
 
 
 def elected_leader(*, left_s: float = 0.0) -> MemberHarness:
@@ -79,7 +79,9 @@ def test_vote_reports_the_lease_promise_of_an_acknowledged_append() -> None:
     harness.connect("b", "c")
     harness.call("b", 1, 2, 0, lease_s=2.0)
     harness.receive("c", RequestVote(2, 9, 1))
-    assert harness.sent_of_type(RequestVoteReply)[-1].left_s == pytest.approx(promise_s(2.0))
+    assert harness.sent_of_type(RequestVoteReply)[-1].left_s == pytest.approx(
+        promise_duration_s(2.0)
+    )
 
 
 def test_rejected_append_also_counts_as_a_lease_promise() -> None:
@@ -273,7 +275,7 @@ def test_leader_disconnect_triggers_an_early_election_but_keeps_promises() -> No
     harness.mono += 50
     harness.connect("b", "c")
     harness.call("b", 1, 2, 0)
-    harness.record_effects(harness.member.disconnected("b", harness.now))
+    harness.record_effects(harness.member.on_disconnected("b", harness.now))
     harness.wait(LAN_TIMINGS.heartbeat_s)
     assert harness.sent_of_type(PreVote, "c")[-1] == PreVote(2, 2, 0)
     harness.receive("c", PreVote(2, 9, 1))
@@ -288,15 +290,15 @@ def test_follower_disconnect_does_not_change_the_election_deadline() -> None:
     harness = MemberHarness("abc")
     harness.connect("b", "c")
     harness.call("b", 1, 2, 0)
-    due_at = harness.member.deadline()
-    harness.record_effects(harness.member.disconnected("c", harness.now))
-    assert harness.member.deadline() == due_at
+    due_at = harness.member.next_tick()
+    harness.record_effects(harness.member.on_disconnected("c", harness.now))
+    assert harness.member.next_tick() == due_at
 
 
 def test_leader_sends_an_append_as_soon_as_a_member_connects() -> None:
     harness = elected_leader()
     harness.sent_messages.clear()
-    harness.record_effects(harness.member.disconnected("c", harness.now))
+    harness.record_effects(harness.member.on_disconnected("c", harness.now))
     harness.connect("c")
     assert len(harness.sent_of_type(AppendEntries, "c")) == 1
 
@@ -377,20 +379,23 @@ def test_batched_proposals_are_refused_all_or_nothing() -> None:
         )
     with pytest.raises(CommandRefused, match="1024 commands are already pending"):
         harness.member.propose_all([opaque_command(b"x")] * (PENDING_MAX + 1), harness.now)
-    assert (harness.member.log.last, len(harness.member.proposals.pending)) == (last_before, 0)
+    assert (harness.member.log.last, len(harness.member.proposals.open_by_index)) == (
+        last_before,
+        0,
+    )
 
 
 def test_deadlines_are_heartbeats_for_a_leader_and_elections_for_others() -> None:
     harness = elected_leader()
-    assert harness.member.deadline() == pytest.approx(harness.mono + LAN_TIMINGS.heartbeat_s)
+    assert harness.member.next_tick() == pytest.approx(harness.mono + LAN_TIMINGS.heartbeat_s)
     follower = MemberHarness("abc")
     assert (
         LAN_TIMINGS.election_s_min
-        <= follower.member.deadline() - follower.mono
+        <= follower.member.next_tick() - follower.mono
         <= LAN_TIMINGS.election_s_max
     )
     nonvoter = MemberHarness("bc", nonvoters="a")
-    assert nonvoter.member.deadline() == float("inf")
+    assert nonvoter.member.next_tick() == float("inf")
 
 
 def test_removing_the_other_of_two_leaves_a_leader_that_decides_alone() -> None:
@@ -419,14 +424,14 @@ def test_nonvoter_forgets_a_leader_that_stops_sending_heartbeats() -> None:
     harness.connect("b")
     harness.call("b", 1, 2, 0)
     assert harness.member.leader == "b"
-    assert harness.member.deadline() - harness.mono <= LAN_TIMINGS.election_s_max
+    assert harness.member.next_tick() - harness.mono <= LAN_TIMINGS.election_s_max
     harness.wait(0.1)
     assert harness.member.leader == "b"
     harness.wait(LAN_TIMINGS.election_s_max)
     assert harness.role() == "follower"
     known_leader: str | None = harness.member.leader
     assert known_leader is None
-    assert harness.member.deadline() == float("inf")
+    assert harness.member.next_tick() == float("inf")
     assert not harness.sent_of_type(RequestVote)
     assert not harness.sent_of_type(PreVote)
     harness.call("b", 1, 2, 0)

@@ -17,7 +17,7 @@ from dnslb.election.raft.consensus.lease import (
     LeaseRelease,
     LeaseState,
     RaftTimings,
-    promise_s,
+    promise_duration_s,
 )
 from dnslb.errors import InvalidValue
 
@@ -32,8 +32,8 @@ def new_state(member: str = "a", **values: float) -> LeaseState:
 def leader(*, at: float = 0.0, term: int = 1, left_s: float = 0.0) -> LeaseState:
     return (
         new_state()
-        .become_candidate(term, at=at)
-        .record_vote(term, left_s=left_s, now_boot=at)
+        .become_candidate(term, now=at)
+        .record_vote(term, wait_s=left_s, now_boot=at)
         .become_leader()
     )
 
@@ -94,7 +94,7 @@ def test_only_voters_count_and_the_leader_only_if_it_is_one() -> None:
 def test_single_voter_holds_the_lease_without_acknowledgements() -> None:
     """Rule 1.2 of `safety.md`."""
     sole_voter = (
-        new_state().become_candidate(1, at=0.0).become_leader().begin_heartbeat_round(now_boot=2.0)
+        new_state().become_candidate(1, now=0.0).become_leader().begin_heartbeat_round(now_boot=2.0)
     )
     span = sole_voter.lease_interval(("a",))
     assert span is not None
@@ -129,8 +129,8 @@ def test_a_new_term_starts_with_nothing_acknowledged() -> None:
     """Rule 1.2 of `safety.md`."""
     state = acknowledged_by(leader().begin_heartbeat_round(now_boot=0.0), "b", "c")
     reelected_state = (
-        state.become_candidate(2, at=5.0)
-        .record_vote(2, left_s=0.0, now_boot=5.0)
+        state.become_candidate(2, now=5.0)
+        .record_vote(2, wait_s=0.0, now_boot=5.0)
         .become_leader()
         .begin_heartbeat_round(now_boot=5.0)
     )
@@ -151,28 +151,30 @@ def test_promise_lasts_the_requested_duration_plus_clock_drift() -> None:
 def test_the_longest_promise_stays() -> None:
     """Rule 1.3 of `safety.md`."""
     state = new_state().promise(now_boot=0.0, lease_s=10.0).promise(now_boot=1.0, lease_s=0.5)
-    assert state.promised_until == promise_s(10.0)
-    assert state.become_follower().promised_until == promise_s(10.0)
-    assert state.become_candidate(1, at=0.0).become_leader().begin_heartbeat_round(
+    assert state.promised_until == promise_duration_s(10.0)
+    assert state.become_follower().promised_until == promise_duration_s(10.0)
+    assert state.become_candidate(1, now=0.0).become_leader().begin_heartbeat_round(
         now_boot=0.0
-    ).promised_until == promise_s(10.0)
+    ).promised_until == promise_duration_s(10.0)
 
 
 def test_leader_is_bound_by_the_promise_that_it_requests() -> None:
     """Rule 1.3 of `safety.md`."""
-    assert leader().begin_heartbeat_round(now_boot=4.0).promised_until == 4.0 + promise_s(LEASE_S)
+    assert leader().begin_heartbeat_round(now_boot=4.0).promised_until == 4.0 + promise_duration_s(
+        LEASE_S
+    )
 
 
 def test_restart_promises_the_longest_lease_ever_acknowledged() -> None:
     """Rule 1.3 of `safety.md`."""
-    restarted_state = LeaseState.at_startup("a", at=7.0, lease_s=1.0, largest_s=2.5)
-    assert restarted_state.promised_until == 7.0 + promise_s(2.5)
+    restarted_state = LeaseState.at_startup("a", now=7.0, lease_s=1.0, longest_s=2.5)
+    assert restarted_state.promised_until == 7.0 + promise_duration_s(2.5)
 
 
 def test_first_start_promises_the_configured_lease_duration() -> None:
     """Rule 1.3 of `safety.md`."""
-    initial_state = LeaseState.at_startup("a", at=7.0, lease_s=1.0, largest_s=0.0)
-    assert initial_state.promised_until == 7.0 + promise_s(1.0)
+    initial_state = LeaseState.at_startup("a", now=7.0, lease_s=1.0, longest_s=0.0)
+    assert initial_state.promised_until == 7.0 + promise_duration_s(1.0)
 
 
 @pytest.mark.parametrize("lease_s", [0.0, -1.0, math.nan, math.inf, LEASE_S_MAX * 1.01])
@@ -196,14 +198,14 @@ def lease_start(state: LeaseState, *, at: float) -> float:
 def test_remaining_promise_time_decreases_to_zero() -> None:
     """Rule 1.4 of `safety.md`."""
     state = new_state().promise(now_boot=0.0, lease_s=LEASE_S)
-    assert state.promised_lease_remaining_s(0.5) == promise_s(LEASE_S) - 0.5
+    assert state.promised_lease_remaining_s(0.5) == promise_duration_s(LEASE_S) - 0.5
     assert state.promised_lease_remaining_s(9.0) == 0.0
 
 
 def test_new_leader_waits_for_the_longest_promise_among_its_votes() -> None:
     """Rule 1.4 of `safety.md`."""
-    state = new_state().become_candidate(1, at=0.0)
-    state = state.record_vote(1, left_s=0.9, now_boot=0.1).record_vote(1, left_s=0.2, now_boot=0.2)
+    state = new_state().become_candidate(1, now=0.0)
+    state = state.record_vote(1, wait_s=0.9, now_boot=0.1).record_vote(1, wait_s=0.2, now_boot=0.2)
     assert lease_start(state, at=0.2) == 1.0
 
 
@@ -211,39 +213,39 @@ def test_new_leader_also_waits_for_its_own_promise() -> None:
     """Rule 1.4 of `safety.md`."""
     state = (
         new_state(promised_until=3.0)
-        .become_candidate(1, at=0.0)
-        .record_vote(1, left_s=0.1, now_boot=0.0)
+        .become_candidate(1, now=0.0)
+        .record_vote(1, wait_s=0.1, now_boot=0.0)
     )
     assert lease_start(state, at=0.0) == 3.0
 
 
 def test_wait_starts_when_the_vote_is_received() -> None:
     """Rule 1.4 of `safety.md`."""
-    state = new_state().become_candidate(1, at=0.0).record_vote(1, left_s=0.9, now_boot=0.5)
+    state = new_state().become_candidate(1, now=0.0).record_vote(1, wait_s=0.9, now_boot=0.5)
     assert lease_start(state, at=0.5) == 1.4
 
 
 def test_a_vote_of_another_term_or_after_the_election_changes_nothing() -> None:
     """Rule 1.4 of `safety.md`."""
-    state = new_state().become_candidate(2, at=0.0)
-    assert state.record_vote(1, left_s=1.0, now_boot=0.0) == state
-    assert state.become_leader().record_vote(2, left_s=1.0, now_boot=0.0) == state.become_leader()
+    state = new_state().become_candidate(2, now=0.0)
+    assert state.record_vote(1, wait_s=1.0, now_boot=0.0) == state
+    assert state.become_leader().record_vote(2, wait_s=1.0, now_boot=0.0) == state.become_leader()
 
 
 @pytest.mark.parametrize("left_s", [-0.1, math.nan, math.inf, PROMISE_S_MAX * 1.01])
 def test_vote_with_an_out_of_range_promise_is_rejected(left_s: float) -> None:
     """Rule 1.4 of `safety.md`."""
     with pytest.raises(InvalidValue):
-        new_state().become_candidate(1, at=0.0).record_vote(1, left_s=left_s, now_boot=0.0)
+        new_state().become_candidate(1, now=0.0).record_vote(1, wait_s=left_s, now_boot=0.0)
 
 
 def test_a_new_candidacy_forgets_the_waits_of_the_one_before() -> None:
     """Rule 1.4 of `safety.md`."""
     state = (
         new_state()
-        .become_candidate(1, at=0.0)
-        .record_vote(1, left_s=5.0, now_boot=0.0)
-        .become_candidate(2, at=1.0)
+        .become_candidate(1, now=0.0)
+        .record_vote(1, wait_s=5.0, now_boot=0.0)
+        .become_candidate(2, now=1.0)
     )
     assert lease_start(state, at=1.0) == -math.inf
 
@@ -263,8 +265,8 @@ def test_a_released_lease_is_over_for_the_rest_of_the_term() -> None:
         is None
     )
     reelected_state = (
-        state.become_candidate(2, at=3.0)
-        .record_vote(2, left_s=0.0, now_boot=3.0)
+        state.become_candidate(2, now=3.0)
+        .record_vote(2, wait_s=0.0, now_boot=3.0)
         .become_leader()
         .begin_heartbeat_round(now_boot=3.0)
     )
@@ -275,9 +277,9 @@ def test_release_passes_the_remaining_wait_to_the_successor() -> None:
     """Rule 1.5 of `safety.md`."""
     _, release = leader(left_s=0.8).begin_heartbeat_round(now_boot=0.0).release(now_boot=0.3)
     assert release.wait_s == pytest.approx(0.5)
-    successor = new_state("b", promised_until=9.0).become_candidate(2, at=4.0, release=release)
+    successor = new_state("b", promised_until=9.0).become_candidate(2, now=4.0, release=release)
     successor = (
-        successor.record_vote(2, left_s=1.0, now_boot=4.0)
+        successor.record_vote(2, wait_s=1.0, now_boot=4.0)
         .become_leader()
         .begin_heartbeat_round(now_boot=4.0)
     )
@@ -289,14 +291,14 @@ def test_release_passes_the_remaining_wait_to_the_successor() -> None:
 def test_a_release_serves_only_the_candidacy_of_the_next_term() -> None:
     """Rule 1.5 of `safety.md`."""
     late_candidate = new_state(promised_until=9.0).become_candidate(
-        3, at=4.0, release=LeaseRelease(1, 0.0)
+        3, now=4.0, release=LeaseRelease(1, 0.0)
     )
-    assert lease_start(late_candidate.record_vote(3, left_s=0.0, now_boot=4.0), at=4.0) == 9.0
+    assert lease_start(late_candidate.record_vote(3, wait_s=0.0, now_boot=4.0), at=4.0) == 9.0
     successor = new_state(promised_until=9.0).become_candidate(
-        2, at=4.0, release=LeaseRelease(1, 0.0)
+        2, now=4.0, release=LeaseRelease(1, 0.0)
     )
-    second_candidacy = successor.become_candidate(3, at=5.0)
-    assert lease_start(second_candidacy.record_vote(3, left_s=0.0, now_boot=5.0), at=5.0) == 9.0
+    second_candidacy = successor.become_candidate(3, now=5.0)
+    assert lease_start(second_candidacy.record_vote(3, wait_s=0.0, now_boot=5.0), at=5.0) == 9.0
 
 
 # --------------------------------------------------------------------------- misuse and limits
@@ -304,7 +306,7 @@ def test_a_release_serves_only_the_candidacy_of_the_next_term() -> None:
 
 def test_lower_term_and_invalid_role_transitions_are_rejected() -> None:
     with pytest.raises(InvalidValue):
-        leader(term=2).become_candidate(2, at=0.0)
+        leader(term=2).become_candidate(2, now=0.0)
     with pytest.raises(InvalidValue):
         new_state().become_leader()
     with pytest.raises(InvalidValue):

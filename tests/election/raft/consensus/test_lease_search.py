@@ -26,7 +26,7 @@ def counts_from_the_response(lease_state: LeaseState, message: Message, now: int
 def waits_for_others_only(
     lease_state: LeaseState, term: int, now: int, release: LeaseRelease | None
 ) -> LeaseState:
-    candidate_state = lease_state.become_candidate(term, at=now, release=release)
+    candidate_state = lease_state.become_candidate(term, now=now, release=release)
     return (
         candidate_state
         if candidate_state.inherits
@@ -38,11 +38,11 @@ def waits_for_the_last_vote(lease_state: LeaseState, message: Message, now: int)
     state_without_wait = (
         lease_state if lease_state.inherits else replace(lease_state, waits_until=-math.inf)
     )
-    return state_without_wait.record_vote(message.term, left_s=message.value_s, now_boot=now)
+    return state_without_wait.record_vote(message.term, wait_s=message.value_s, now_boot=now)
 
 
 def owes_nothing_at_start(member: str, now: int) -> LeaseState:
-    initial_state = LeaseState.at_startup(member, at=now, lease_s=LEASE_S, largest_s=LEASE_S)
+    initial_state = LeaseState.at_startup(member, now=now, lease_s=LEASE_S, longest_s=LEASE_S)
     return replace(initial_state, promised_until=-math.inf)
 
 

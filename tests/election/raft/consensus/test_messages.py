@@ -43,7 +43,7 @@ from dnslb.election.raft.network.handshake import (
     Hello,
     LocalIdentity,
     encode_frame,
-    greeting_frame,
+    encode_greeting_frame,
     greeting_from_bytes,
     is_removed,
     refusal_reason,
@@ -195,7 +195,7 @@ def test_greetings_round_trip_within_their_size_limit() -> None:
         LOCAL_IDENTITY.hello("b"),
     ):
         reader = FrameReader(HELLO_BYTES_MAX)
-        reader.feed(greeting_frame(greeting))
+        reader.feed(encode_greeting_frame(greeting))
         [data] = reader.frames()
         assert greeting_from_bytes(data) == greeting
 
@@ -221,11 +221,11 @@ def test_arbitrary_bytes_decode_to_a_greeting_or_raise_invalid_value(data: bytes
 )
 def test_greeting_with_an_invalid_field_is_rejected(values: dict[str, Any]) -> None:
     with pytest.raises(InvalidValue):
-        greeting_from_bytes(greeting_frame(hello(**values))[4:])
+        greeting_from_bytes(encode_greeting_frame(hello(**values))[4:])
 
 
 LEADER_AFTER_REMOVAL = replace(
-    LOCAL_IDENTITY, leads=True, removed_members={"z": "by eve (index 9)"}
+    LOCAL_IDENTITY, is_leader=True, removed_members={"z": "by eve (index 9)"}
 )
 
 
@@ -236,8 +236,8 @@ LEADER_AFTER_REMOVAL = replace(
         (LEADER_AFTER_REMOVAL, {"id": "z", "cluster_id": ""}, False),
         (LEADER_AFTER_REMOVAL, {"id": "z", "cluster_id": "c2"}, False),
         (LEADER_AFTER_REMOVAL, {"id": "b"}, False),
-        (replace(LEADER_AFTER_REMOVAL, leads=False), {"id": "z"}, False),
-        (replace(WAITING_IDENTITY, leads=True), {"id": "z", "cluster_id": ""}, False),
+        (replace(LEADER_AFTER_REMOVAL, is_leader=False), {"id": "z"}, False),
+        (replace(WAITING_IDENTITY, is_leader=True), {"id": "z", "cluster_id": ""}, False),
     ],
 )
 def test_only_the_leader_of_its_cluster_reports_a_peer_as_removed(
@@ -267,9 +267,9 @@ def test_only_the_leader_of_its_cluster_reports_a_peer_as_removed(
             "raft remove_server b; then dnslbctl raft add_voter b b:1",
         ),
         (LOCAL_IDENTITY, {"id": "d", "cluster_id": ""}, "d is not a member of this cluster"),
-        (replace(LOCAL_IDENTITY, leads=True), {"id": "z"}, "z is no longer a member: stop z"),
+        (replace(LOCAL_IDENTITY, is_leader=True), {"id": "z"}, "z is no longer a member: stop z"),
         (
-            replace(LOCAL_IDENTITY, leads=True),
+            replace(LOCAL_IDENTITY, is_leader=True),
             {"id": "z", "cluster_id": ""},
             "z is not a member of this",
         ),

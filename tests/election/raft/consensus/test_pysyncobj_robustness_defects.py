@@ -62,7 +62,7 @@ def test_node_without_a_cluster_never_starts_an_election() -> None:
         harness.wait(2)
     assert (harness.member.role, harness.member.term) == ("waiting", 0)
     assert harness.sent_messages == []
-    assert harness.member.deadline() == float("inf")
+    assert harness.member.next_tick() == float("inf")
 
 
 def test_member_id_with_a_new_state_directory_never_starts_an_election() -> None:
@@ -356,7 +356,7 @@ def test_error_while_saving_a_snapshot_is_raised_not_swallowed(
 
     monkeypatch.setattr(harness.state_machine, "save", failing_save)
     with pytest.raises(RuntimeError, match="cannot be saved"):
-        harness.member.snapshot(harness.now)
+        harness.member.take_snapshot(harness.now)
 
 
 def test_pickle_is_never_called(monkeypatch: pytest.MonkeyPatch) -> None:

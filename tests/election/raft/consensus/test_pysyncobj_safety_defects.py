@@ -11,7 +11,7 @@ from collections.abc import Callable
 import pytest
 
 from dnslb.election.raft.consensus.context import RaftSettings
-from dnslb.election.raft.consensus.lease import LAN_TIMINGS, WAN_TIMINGS, promise_s
+from dnslb.election.raft.consensus.lease import LAN_TIMINGS, WAN_TIMINGS, promise_duration_s
 from dnslb.election.raft.consensus.log import ConfigurationChange, RaftEntry, configuration_command
 from dnslb.election.raft.consensus.messages import (
     InstallSnapshot,
@@ -122,7 +122,7 @@ def test_snapshot_and_log_compaction_are_written_in_one_batch() -> None:
     harness.wait(1)
     for i in range(9):
         harness.propose(b"%d" % i)
-    harness.record_effects(harness.member.snapshot(harness.now))
+    harness.record_effects(harness.member.take_snapshot(harness.now))
     batch = harness.store.batches[-1]
     assert batch.snapshot is not None
     assert batch.first == batch.snapshot.index - 2
@@ -195,7 +195,7 @@ def test_leader_remembers_its_lease_duration_after_restarting_with_a_shorter_one
     harness.restart()
     harness.receive("c", RequestVote(9, 99, 9))
     assert harness.sent_of_type(RequestVoteReply, "c")[-1].left_s == pytest.approx(
-        promise_s(WAN_TIMINGS.lease_s)
+        promise_duration_s(WAN_TIMINGS.lease_s)
     )
 
 

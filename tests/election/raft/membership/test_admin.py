@@ -68,7 +68,7 @@ async def test_node_that_does_not_catch_up_is_removed_again(
             match=r"c did not catch up with the leader's log within 3 s\. The members",
         ):
             await admin.add("c", "c:1", "voter", timeout_s=3)
-        assert leader.member.configuration.find("c") is None
+        assert leader.member.configuration.member("c") is None
         assert leader.member.configuration.voters == {"a", "b"}
 
 

@@ -10,7 +10,7 @@ import trio.lowlevel
 import trio.testing
 
 from dnslb.election.raft.membership import admin
-from dnslb.election.raft.membership.admin import ARGUMENTS, LEADER_COMMANDS, MUTATING_COMMANDS
+from dnslb.election.raft.membership.admin import ARG_COUNTS, LEADER_COMMANDS, MUTATING_COMMANDS
 from dnslb.errors import CommandRefused
 from dnslb.model.views.status import StatusAlert
 from tests.election.raft.commands import index, refusal_message, suffrages
@@ -290,8 +290,8 @@ async def test_unknown_command_or_wrong_argument_count_is_refused(
     async with raft_cluster(tmp_path) as (_, a):
         assert "unknown raft command 'elect'" in await refusal_message(a, "elect")
         assert "add_voter takes 3 arguments, not 1" in await refusal_message(a, "add_voter", "b")
-        assert len(ARGUMENTS) == 20
-        assert ARGUMENTS.keys() > LEADER_COMMANDS > MUTATING_COMMANDS
+        assert len(ARG_COUNTS) == 20
+        assert ARG_COUNTS.keys() > LEADER_COMMANDS > MUTATING_COMMANDS
 
 
 async def test_a_member_that_is_alone_records_its_new_address(

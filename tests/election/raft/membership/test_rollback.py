@@ -61,14 +61,14 @@ async def test_failed_promotion_reports_its_cause(
 ) -> None:
     async with raft_cluster(tmp_path, "b") as (cluster, a):
         await cluster.open("c")
-        change = a.member._membership._change
+        change = a.member._membership._commit_configuration
 
         async def refuse_promotion(new_config: RaftConfiguration) -> int:
             if "c" in new_config.voters:
                 raise CommandRefused("Nothing is voted on today.")
             return await change(new_config)
 
-        monkeypatch.setattr(a.member._membership, "_change", refuse_promotion)
+        monkeypatch.setattr(a.member._membership, "_commit_configuration", refuse_promotion)
         assert await refusal_message(a, "add_voter", "c", "c:1", "0") == (
             "Nothing is voted on today. The membership is unchanged."
         )
@@ -81,14 +81,14 @@ async def test_unconfirmed_rollback_is_not_reported_as_done(
     async with raft_cluster(tmp_path, "b") as (cluster, a):
         await cluster.open("c")
         never_catches_up(a, monkeypatch)
-        change = a.member._membership._change
+        change = a.member._membership._commit_configuration
 
         async def fail_rollback(new_config: RaftConfiguration) -> int:
-            if new_config.find("c") is None:
+            if new_config.member("c") is None:
                 await trio.sleep_forever()
             return await change(new_config)
 
-        monkeypatch.setattr(a.member._membership, "_change", fail_rollback)
+        monkeypatch.setattr(a.member._membership, "_commit_configuration", fail_rollback)
         with trio.fail_after(admin.CATCH_UP_TIMEOUT_S + 6):
             sentence = await refusal_message(a, "add_voter", "c", "c:1", "0")
         assert sentence == (

@@ -65,19 +65,19 @@ async def test_only_real_sockets_are_wrapped_also_below_tls() -> None:
 
 async def test_frames_keep_their_order_when_some_bypass_the_send_queue() -> None:
     local_end, remote_end = map(with_direct_io, socket_streams())
-    peer, sent_bytes, received_bytes = _PeerStream(local_end, run=""), b"", b""
+    peer, sent_bytes, received_bytes = _PeerStream(local_end, run_id=""), b"", b""
     async with local_end, remote_end, trio.open_nursery() as nursery:
-        nursery.start_soon(peer.write)
+        nursery.start_soon(peer.write_loop)
         for index in range(60):
             data = bytes([index]) * (500_000 if index % 20 == 1 else 10)
-            peer.put(data)
+            peer.send_frame(data)
             sent_bytes += data
             # Make room in the socket while the rest of a large frame is still waiting.
             received_bytes += await remote_end.receive_some(65536)
         while len(received_bytes) < len(sent_bytes):
             received_bytes += await remote_end.receive_some(65536)
         await wait_all_tasks_blocked()
-        peer.put(b"last")
+        peer.send_frame(b"last")
         assert not peer.queue
         assert received_bytes + await remote_end.receive_some() == sent_bytes + b"last"
         nursery.cancel_scope.cancel()

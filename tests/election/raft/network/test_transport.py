@@ -25,7 +25,7 @@ from dnslb.election.raft.network.handshake import (
     Hello,
     LocalIdentity,
     encode_frame,
-    greeting_frame,
+    encode_greeting_frame,
     greeting_from_bytes,
 )
 from dnslb.election.raft.network.transport import (
@@ -239,11 +239,11 @@ async def test_messages_to_a_disconnected_peer_are_dropped(
     [
         b"GET / HTTP/1.1\r\n\r\n",
         b"\x16\x03\x01\x02\x00\x01\x00\x01",
-        MAGIC[:-1] + b"\x02" + greeting_frame(Hello("b", "a", "c1", "ab", 1)),
+        MAGIC[:-1] + b"\x02" + encode_greeting_frame(Hello("b", "a", "c1", "ab", 1)),
         MAGIC + b"\xff\xff\xff\xff",
         MAGIC + (HELLO_BYTES_MAX + 1).to_bytes(4, "big"),
         MAGIC + encode_frame(b"\x80"),
-        MAGIC + greeting_frame(HandshakeRefusal("no")),
+        MAGIC + encode_greeting_frame(HandshakeRefusal("no")),
         b"",
         MAGIC[:3],
     ],
@@ -266,7 +266,7 @@ async def test_accept_treats_bytes_already_read_as_the_start_of_the_greeting(
 ) -> None:
     async with network() as net:
         a = await net.add("a")
-        greeting = MAGIC + greeting_frame(Hello("b", "a", "c1", "ab", 1))
+        greeting = MAGIC + encode_greeting_frame(Hello("b", "a", "c1", "ab", 1))
         for offset in (1, len(MAGIC), len(MAGIC) + 3, len(greeting)):
             local_end, remote_end = trio.testing.memory_stream_pair()
             net.nursery.start_soon(a.accept, remote_end, greeting[:offset])
@@ -289,7 +289,7 @@ async def test_pending_greetings_are_limited_by_closing_the_oldest(
         await read_frame(await open_raw_stream(a, net.nursery, "b"))
         assert await idle_streams[0].receive_some() == b""
         for stream in idle_streams[1:]:
-            await stream.send_all(MAGIC + greeting_frame(Hello("c", "a", "c1", "ab", 1)))
+            await stream.send_all(MAGIC + encode_greeting_frame(Hello("c", "a", "c1", "ab", 1)))
             await read_frame(stream)
         assert trio.current_time() < GREETING_TIMEOUT_S
 

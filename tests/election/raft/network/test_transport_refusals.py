@@ -10,7 +10,7 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.election.raft.network.handshake import Hello, LocalIdentity, greeting_frame
+from dnslb.election.raft.network.handshake import Hello, LocalIdentity, encode_greeting_frame
 from dnslb.election.raft.network.transport import GREETING_TIMEOUT_S
 from dnslb.errors import CommandRefused
 from tests.election.raft.member_harness import configuration
@@ -60,7 +60,7 @@ async def test_only_an_authenticated_peer_is_informed_of_its_removal(
 ) -> None:
     async with network() as net:
         await net.add("a", verify_peer=lambda _, __: None if is_authenticated else "no certificate")
-        leader = replace(identity("a"), configuration=configuration("ac"), leads=True)
+        leader = replace(identity("a"), configuration=configuration("ac"), is_leader=True)
         net.drivers["a"].local_identity = leader
         b = await net.add("b")
         b.set_peers({"a": "a"})
@@ -113,7 +113,7 @@ async def test_peer_that_responds_with_another_id_is_disconnected(
 
         async def dial(_: str) -> trio.abc.Stream:
             local_end, remote_end = trio.testing.memory_stream_pair()
-            await remote_end.send_all(greeting_frame(Hello("z", "b", "c1", "ab", 1)))
+            await remote_end.send_all(encode_greeting_frame(Hello("z", "b", "c1", "ab", 1)))
             return local_end
 
         b._dial = dial

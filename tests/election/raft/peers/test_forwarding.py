@@ -105,7 +105,7 @@ async def test_follower_distinguishes_a_resolved_alert_from_one_that_ends_with_t
             with trio.fail_after(5):
                 while key in b.alerts:  # noqa: ASYNC110
                     await trio.sleep(0.1)
-            assert bool(b.member.status.why_alert_is_unchecked(*key)) == hands_over
+            assert bool(b.member.status.unchecked_alert_reason(*key)) == hands_over
 
 
 async def test_alerts_from_an_earlier_term_of_the_same_leader_are_not_shown_again(
@@ -119,7 +119,7 @@ async def test_alerts_from_an_earlier_term_of_the_same_leader_are_not_shown_agai
         await a.raft("leadership_transfer_to_server", "b", "b:1")
         await trio.sleep(2.5)
         # Stop the messages, to hold the moment before the new leader's first one.
-        a.member.status.shared_alerts._send = lambda peer, message: True
+        a.member.status.shared_alerts._send_to_peer = lambda peer, message: True
         await b.raft("leadership_transfer_to_server", "a", "a:1")
         await trio.sleep(2.5)
         assert key not in b.alerts
@@ -135,7 +135,7 @@ async def test_alerts_return_if_a_reelected_leader_does_not_send_them_again(
         await trio.sleep(2.5)
         assert key in c.alerts
         for daemon in (a, b):
-            daemon.member.status.shared_alerts._send = lambda peer, message: True
+            daemon.member.status.shared_alerts._send_to_peer = lambda peer, message: True
         await a.raft("leadership_transfer_to_server", "b", "b:1")
         await trio.sleep(2.5)
         await b.raft("leadership_transfer_to_server", "a", "a:1")
@@ -170,7 +170,7 @@ async def test_facts_of_alerts_reach_only_the_members_that_announce_the_feature(
             raise CommandRefused(f"unknown question {path}")
 
         monkeypatch.setattr(old_member.member.status.poller, "handle_query", refuse)
-        a.member.status.poller.disconnected("c")
+        a.member.status.poller.on_disconnected("c")
         facts = AlertFacts(("h1", "h2"), "a.example", ("b.example",), "192.0.2.53:53", "a command")
         a.member.set_alerts((StatusAlert.new("critical", "outage", "x", "text", "step", facts),))
         await trio.sleep(POLL_INTERVAL_S + 2.5)

@@ -31,9 +31,9 @@ async def config_difference(tmp_path: Path, peer_text: str) -> str:
         loader.load(text, MINIMAL_ARGV) for text in (peer_text, LOCAL_CONFIG)
     )
     alerts, b = OwnAlerts(AlertRecorder()), PeerPoller("b", refuse)
-    b.parts = lambda: digest_parts(peer_config)
+    b.get_item_digests = lambda: digest_parts(peer_config)
     a = PeerPoller("a", lambda peer, path: b.handle_query(path, alerts))
-    a.parts = lambda: digest_parts(local_config)
+    a.get_item_digests = lambda: digest_parts(local_config)
     await a.poll({"b": peer_config.digest}, local_config.digest)
     assert a.describe_difference("b", "another", local_config.digest) == ""
     return a.describe_difference("b", peer_config.digest, local_config.digest)
@@ -82,7 +82,7 @@ async def test_refused_or_malformed_peer_response_raises_no_alert() -> None:
     for query_peer in (refuse, respond):
         a = PeerPoller("a", query_peer)
         await a.poll({"b": "other"}, "ours")
-        assert (a.alerts, a.describe_difference("b", "other", "ours")) == ({}, "")
+        assert (a.alerts_by_peer, a.describe_difference("b", "other", "ours")) == ({}, "")
 
 
 async def test_certificate_alert_of_one_member_is_shown_by_all_members(

@@ -53,11 +53,11 @@ async def relay_report(
     """Return a report as another member decodes it, with its own list and clocks."""
     sent_messages: list[PeerMessage] = []
     sender = ReportRelay(FakeClock(), lambda peer, message: sent_messages.append(message))
-    sender.connected("b")
+    sender.on_connected("b")
     await trio.sleep(delay_s)
     sender.relay(sent_report)
     receiver = ReportRelay(FakeClock(boot_at=5, wall_at=99), lambda peer, message: None)
-    receiver.connected("a")
+    receiver.on_connected("a")
     received_reports: list[Report] = []
 
     async def deliver(received_report: Report) -> None:
@@ -123,13 +123,13 @@ async def test_votes_that_arrived_before_a_reload_count_for_the_checks_that_it_a
     async with trio.open_nursery() as nursery:
         nursery.start_soon(relay.run, send.send, monitors)
         await trio.testing.wait_all_tasks_blocked()
-        relay.connected("a")
+        relay.on_connected("a")
         relay.receive("a", MonitorIdsMessage(MONITORS.ids))
         relay.receive("a", RelayedReport("a", bytes((UP, DOWN)), 1.0, None, True, {}))
         relay.receive("a", MonitorIdsMessage((MONITOR_3.id,)))  # For another agent's report.
         first_report = await deliveries.receive()
         if is_gone:
-            relay.disconnected("a")
+            relay.on_disconnected("a")
             assert (await deliveries.receive()).cut_off
         await trio.sleep(3)
         monitors.set(MONITORS)
@@ -159,7 +159,7 @@ async def test_relayed_and_stored_reports_are_not_relayed_again(
 async def test_monitor_list_is_sent_once_and_a_new_peer_gets_the_latest_report() -> None:
     sent_messages: list[tuple[str, PeerMessage]] = []
     relay = ReportRelay(FakeClock(), lambda peer, message: sent_messages.append((peer, message)))
-    relay.connected("b")
+    relay.on_connected("b")
     relay.relay(report("a"))
     relay.relay(report("a", bytes((UP, UP))))
     assert [type(message) for _, message in sent_messages] == [
@@ -168,13 +168,13 @@ async def test_monitor_list_is_sent_once_and_a_new_peer_gets_the_latest_report()
         RelayedReport,
     ]
     sent_messages.clear()
-    relay.connected("c")
+    relay.on_connected("c")
     assert [(peer, type(message)) for peer, message in sent_messages] == [
         ("c", MonitorIdsMessage),
         ("c", RelayedReport),
     ]
-    relay.disconnected("b")
-    relay.disconnected("c")
+    relay.on_disconnected("b")
+    relay.on_disconnected("c")
     sent_messages.clear()
     relay.relay(report("a"))
     assert sent_messages == []
@@ -185,7 +185,7 @@ async def test_votes_without_a_monitor_list_or_with_the_wrong_length_are_ignored
     relay._monitors = Watchable(MONITORS)
     relayed_report = RelayedReport("a", bytes((UP,)), 0.0, None, True, {})
     relay.receive("b", relayed_report)
-    relay.connected("b")
+    relay.on_connected("b")
     relay.receive("b", relayed_report)
     relay.receive("b", MonitorIdsMessage((MONITOR_1.id, MONITOR_2.id)))
     relay.receive("b", relayed_report)
@@ -220,7 +220,7 @@ async def test_members_relay_reports_and_alert_on_differing_configs(
             daemon.monitors.set(MONITORS)
             daemon.member.announce_config_digest("d1")
         await trio.sleep(0.5)
-        a.member.source.relay(report("a"))
+        a.member.report_relay.relay(report("a"))
         await trio.sleep(0.1)
         for name in "bc":
             (received_report,) = cluster.daemons[name].reports
@@ -251,7 +251,7 @@ async def test_members_relay_reports_and_alert_on_differing_configs(
         b.member.announce_config_digest("d1")
         await trio.sleep(1.5)
         assert ("config-differs", "b") not in a.alerts
-        why_unchecked = a.member.status.why_alert_is_unchecked
+        why_unchecked = a.member.status.unchecked_alert_reason
         assert why_unchecked("config-differs", "b") == ""
         b.member.announce_config_digest("d3")
         await trio.sleep(1.5)
@@ -346,7 +346,7 @@ async def test_own_report_of_a_disconnected_member_is_marked_as_cut_off(
         for daemon in (a, b):
             daemon.monitors.set(MONITORS)
         for agent in ("b", "x"):
-            b.member.source.relay(report(agent))
+            b.member.report_relay.relay(report(agent))
         await trio.sleep(0.5)
         assert [peer_report.agent for peer_report in a.reports] == ["b", "x"]
         for duration_s, cut_off_count in ((9.0, 0), (12.0, 1)):

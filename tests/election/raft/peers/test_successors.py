@@ -35,7 +35,7 @@ async def test_transfer_avoids_a_member_that_has_just_reported_a_fault(
             severity, kind, impaired_id, "broken", "fix it"
         )
         if trigger == "shutdown":
-            await a.member.elector.leave()
+            await a.member.elector.hand_over_before_shutdown()
         elif trigger == "command":
             await a.raft("leadership_transfer")
         else:
@@ -56,7 +56,7 @@ async def test_transfer_prefers_a_working_member_with_the_active_configuration(
             alerts = cluster.daemons[current_id].member.own_alerts
             alerts.put("warning", "provider-unreachable", current_id, "", "")
         await trio.sleep(1)
-        await a.member.elector.leave()
+        await a.member.elector.hand_over_before_shutdown()
         assert (await cluster.wait_lease(ignore="a")).name == (
             outdated_id if is_impaired else current_id
         )

@@ -14,7 +14,7 @@ from tests.election.raft.daemons import RaftDaemon, raft_cluster
 
 
 async def backup(daemon: RaftDaemon) -> tuple[set[str], str | None]:
-    data, stale_reason = await daemon.member.snapshot()
+    data, stale_reason = await daemon.member.take_backup()
     return set(from_bytes(data, "backup").state.operator.pauses), stale_reason
 
 

@@ -19,7 +19,7 @@ from dnslb.model.state.stored_state import (
     Flaps,
     GuardMemory,
     HeldWithdrawals,
-    Member,
+    LbAddress,
     OwnedRRset,
     RecordDecisions,
     WithdrawalWindow,
@@ -29,8 +29,8 @@ from tests.election.large_decision import mass_withdrawal
 
 NAMES = [f"www{n}.example.org" for n in range(200)]
 KEY, OTHER_KEY = RRsetKey(NAMES[0], "A"), RRsetKey(NAMES[1], "A")
-A: Member = (NAMES[0], "192.0.2.1")
-B: Member = (NAMES[1], "192.0.2.1")
+A: LbAddress = (NAMES[0], "192.0.2.1")
+B: LbAddress = (NAMES[1], "192.0.2.1")
 
 
 def guard_memory(elapsed_s: float = 0.0) -> GuardMemory:
@@ -69,7 +69,9 @@ def record_in_steps(
     machine: ReplicatedStateMachine, record: RecordDecisions, wall: float
 ) -> list[int]:
     """Returns the bytes of each step."""
-    steps = [to_bytes((s,), proposer="a", wall=wall) for s in machine.as_diff(record).split(wall)]
+    steps = [
+        to_bytes((s,), proposer="a", now_wall=wall) for s in machine.as_diff(record).split(wall)
+    ]
     for step in steps:
         machine.apply(3, step)
     return [len(step) for step in steps]
@@ -134,7 +136,7 @@ def test_delta_size_depends_on_the_change_not_on_the_stored_state() -> None:
     owned_rrsets = {KEY: OwnedRRset("example.org", 60, ("192.0.2.1", "192.0.2.2"), ("192.0.2.2",))}
     assert sum(record_in_steps(machine, RecordDecisions(owned_rrsets, new_memory), 57.0)) < 250
     assert (
-        len(to_bytes((RecordDecisions(owned_rrsets, new_memory),), proposer="a", wall=57.0))
+        len(to_bytes((RecordDecisions(owned_rrsets, new_memory),), proposer="a", now_wall=57.0))
         > 10_000
     )
 
@@ -163,7 +165,7 @@ def test_delta_based_on_an_outdated_decision_is_refused() -> None:
     stale_diff = machine.as_diff(RecordDecisions({}, guard_memory(9)))
     record_in_steps(machine, RecordDecisions({}, guard_memory(8)), 58.0)
     with pytest.raises(InvalidValue, match="computed from an outdated version"):
-        machine.apply(5, to_bytes((stale_diff,), proposer="a", wall=59.0))
+        machine.apply(5, to_bytes((stale_diff,), proposer="a", now_wall=59.0))
     assert now(machine) == guard_memory(8)
 
 
@@ -191,7 +193,7 @@ def test_no_intermediate_step_assigns_an_unverified_zone_to_the_new_location(
         (RecordDecisions({RRsetKey("www.y", "A"): None}, GuardMemory(), {"y": ""}), "x"),
     ):
         for step in machine.as_diff(record).split(60.0):
-            machine.apply(3, to_bytes((step,), proposer="a", wall=60.0))
+            machine.apply(3, to_bytes((step,), proposer="a", now_wall=60.0))
             assert zones_at("new") <= set(allowed_zones)
     assert zones_at("new") == {"x"}
 
@@ -222,8 +224,8 @@ def test_new_leader_has_the_same_withdrawal_budget_after_any_partial_step(
     steps = list(machine.as_diff(record).split(60.0))
     assert len(steps) > 20
     for step in steps:
-        machine.apply(3, to_bytes((step,), proposer="a", wall=60.0))
-        successor, takeover_time = WithdrawalGuard(), start_time.later(3)
+        machine.apply(3, to_bytes((step,), proposer="a", now_wall=60.0))
+        successor, takeover_time = WithdrawalGuard(), start_time.advanced_by(3)
         successor.restore(machine.state.checkpoint.guard, machine.anchor_age_s + 3, takeover_time)
         assert not apply_limits(successor, withdrawals, published_counts, settings, takeover_time)
         assert apply_limits(

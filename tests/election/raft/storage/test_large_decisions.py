@@ -9,7 +9,7 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.election.raft.consensus.log import COMMAND
+from dnslb.election.raft.consensus.log import COMMAND_TYPE
 from dnslb.election.raft.storage.state_machine import DELTA_VERSION
 from tests.election.large_decision import mass_withdrawal
 from tests.election.raft.daemons import raft_cluster
@@ -47,7 +47,7 @@ async def test_large_decision_is_stored_despite_a_member_of_an_older_release(
         assert checkpoint.owned == record.owned
         assert checkpoint.guard == replace(record.guard, flaps={}, lost={})
         entries = a.member.node.member.log.entries
-        assert {e.command[1] for e in entries if e.command[:1] == COMMAND} == {1}
+        assert {e.command[1] for e in entries if e.command[:1] == COMMAND_TYPE} == {1}
         monkeypatch.undo()
         assert await a.member.store.propose((record,))
         await trio.sleep(1)

@@ -27,7 +27,7 @@ from dnslb.election.raft.consensus.log import (
 from dnslb.election.raft.membership.admin import MembershipChanges
 from dnslb.election.raft.network.handshake import refusal_reason
 from dnslb.election.raft.storage.recovery import inspect_lost_cluster, recover_cluster
-from dnslb.election.raft.storage.sqlite_store import SqliteStore, why_no_store
+from dnslb.election.raft.storage.sqlite_store import SqliteStore, missing_store_reason
 from dnslb.errors import CommandRefused
 from dnslb.model.current_time import Now
 from dnslb.model.election.lease import next_epoch
@@ -266,10 +266,10 @@ def test_second_recovery_is_refused_and_changes_nothing() -> None:
 
 
 def test_store_check_reports_a_missing_store_and_modifies_nothing(tmp_path: Path) -> None:
-    assert "there is no raft.sqlite" in (why_no_store(tmp_path) or "")
+    assert "there is no raft.sqlite" in (missing_store_reason(tmp_path) or "")
     assert list(tmp_path.iterdir()) == []
     store = SqliteStore(tmp_path)
     store.close()
     bytes_before = (tmp_path / "raft.sqlite").read_bytes()
-    assert why_no_store(tmp_path) is None
+    assert missing_store_reason(tmp_path) is None
     assert (tmp_path / "raft.sqlite").read_bytes() == bytes_before

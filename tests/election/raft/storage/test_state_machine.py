@@ -82,7 +82,7 @@ CHANGES: tuple[StateChange, ...] = (
 
 
 def test_every_change_type_round_trips_and_is_applied() -> None:
-    data = to_bytes((*CHANGES, RecordMarkers(("example.org",))), proposer="n1", wall=77.0)
+    data = to_bytes((*CHANGES, RecordMarkers(("example.org",))), proposer="n1", now_wall=77.0)
     assert from_bytes(data) == ("n1", 77.0, (*CHANGES, RecordMarkers(("example.org",))))
     machine = ReplicatedStateMachine()
     state = StoredState()
@@ -96,15 +96,17 @@ def test_every_change_type_round_trips_and_is_applied() -> None:
 
 def test_guard_state_timestamp_is_that_of_the_latest_decision_record() -> None:
     machine = ReplicatedStateMachine()
-    machine.apply(3, to_bytes((RECORD,), proposer="n1", wall=77.0))
-    machine.apply(4, to_bytes((SetPause(Pause("", "r", "eve", 2.0)),), proposer="n2", wall=99.0))
+    machine.apply(3, to_bytes((RECORD,), proposer="n1", now_wall=77.0))
+    machine.apply(
+        4, to_bytes((SetPause(Pause("", "r", "eve", 2.0)),), proposer="n2", now_wall=99.0)
+    )
     assert (machine.proposer, machine.version) == ("n2", 2)
     assert (machine.decision_count, machine.composed_wall) == (1, 77.0)
 
 
 def test_snapshot_restores_the_complete_state() -> None:
     machine, restored_machine = ReplicatedStateMachine(), ReplicatedStateMachine()
-    machine.apply(3, to_bytes((*CHANGES, RecordMarkers(("b", "a"))), proposer="n1", wall=77.0))
+    machine.apply(3, to_bytes((*CHANGES, RecordMarkers(("b", "a"))), proposer="n1", now_wall=77.0))
     restored_machine.load(machine.save()())
     assert (restored_machine.state, restored_machine.marked_zones) == (
         machine.state,
@@ -119,12 +121,12 @@ def test_snapshot_restores_the_complete_state() -> None:
 def test_highest_applied_command_version_is_kept_in_snapshots() -> None:
     """A snapshot from before command versions existed counts as the first version."""
     machine, restored_machine = ReplicatedStateMachine(), ReplicatedStateMachine()
-    machine.apply(3, to_bytes(CHANGES, proposer="n1", wall=1.0))
+    machine.apply(3, to_bytes(CHANGES, proposer="n1", now_wall=1.0))
     assert (version_needed(CHANGES), machine.version_in_use) == (1, 1)
     newer_changes = (ActivateConfig(ConfigDigests("d", {})),)
     assert version_needed((*CHANGES, *newer_changes)) == 2
-    machine.apply(4, to_bytes(newer_changes, proposer="n1", wall=1.0))
-    machine.apply(5, to_bytes(CHANGES, proposer="n1", wall=1.0))
+    machine.apply(4, to_bytes(newer_changes, proposer="n1", now_wall=1.0))
+    machine.apply(5, to_bytes(CHANGES, proposer="n1", now_wall=1.0))
     restored_machine.load(machine.save()())
     assert restored_machine.version_in_use == 2
     saved_state, marked_zones, _ = msgspec.msgpack.decode(machine.save()())
@@ -140,7 +142,7 @@ def test_decisions_can_be_encoded_for_members_with_command_version_1() -> None:
     legacy_changes = without_new_fields((extended_record, *CHANGES))
     assert (legacy_changes, version_needed(legacy_changes)) == ((RECORD, *CHANGES), 1)
     machine, other_machine = ReplicatedStateMachine(), ReplicatedStateMachine()
-    machine.apply(3, to_bytes((extended_record,), proposer="n1", wall=1.0))
+    machine.apply(3, to_bytes((extended_record,), proposer="n1", now_wall=1.0))
     other_machine.load(machine.save()())
     assert other_machine.state == machine.state
     assert other_machine.state.checkpoint.places == {"example.org": "p1"}
@@ -148,7 +150,7 @@ def test_decisions_can_be_encoded_for_members_with_command_version_1() -> None:
 
 def test_malformed_command_changes_nothing() -> None:
     machine = ReplicatedStateMachine()
-    valid_command = to_bytes(CHANGES, proposer="n1", wall=1.0)
+    valid_command = to_bytes(CHANGES, proposer="n1", now_wall=1.0)
     for malformed_command in (
         b"",
         b"\x00",
@@ -166,7 +168,7 @@ def long_command() -> tuple[ActivateConfig, tuple[bytes, ...]]:
         ConfigDigests("d", {f"www{n}.example.org": bytes(100) for n in range(10_000)})
     )
     return activation, split_command(
-        to_bytes((activation,), proposer="n1", wall=1.0), by="n1", wall=1.0
+        to_bytes((activation,), proposer="n1", now_wall=1.0), nonce="n1", wall=1.0
     )
 
 
@@ -190,7 +192,7 @@ def test_incomplete_split_command_has_no_effect() -> None:
     machine = ReplicatedStateMachine()
     for part in parts[:-1]:
         machine.apply(3, part)
-    machine.apply(4, to_bytes(CHANGES, proposer="n2", wall=2.0))
+    machine.apply(4, to_bytes(CHANGES, proposer="n2", now_wall=2.0))
     state = machine.state
     for part in parts[1:]:
         with pytest.raises(InvalidValue, match="its earlier parts are missing"):

@@ -18,7 +18,7 @@ from dnslb.net.dns.resolver import SystemResolver
 from dnslb.sources.prober.check_runner import CheckRunner
 from dnslb.sources.prober.checks.cname import HostAddresses, TargetResolver, check_any_address
 from dnslb.sources.prober.checks.web.http import TrustStore
-from dnslb.sources.prober.result import SUCCESS, CheckResult, failed, not_checked
+from dnslb.sources.prober.result import PASS_RESULT, CheckResult, failed, not_checked
 from dnslb.sources.receiver.codec import WireMonitors, parse_monitors
 from tests.patience import WAIT_TIMEOUT_S
 from tests.system.servers.named import NamedZone, StartNamed, named
@@ -97,7 +97,7 @@ async def test_target_is_checked_at_its_addresses_and_must_resolve(
 @pytest.mark.parametrize(
     ("results", "healthy"),
     [
-        ({V4: DOWN, OTHER_V4: None, V6: SUCCESS}, True),
+        ({V4: DOWN, OTHER_V4: None, V6: PASS_RESULT}, True),
         ({V4: DOWN, OTHER_V4: DOWN}, False),
         ({V4: DOWN, V6: UNCHECKED}, False),
         ({V4: DOWN, OTHER_V4: UNCHECKED}, None),
@@ -119,7 +119,7 @@ async def test_address_that_passed_is_checked_alone_until_it_hangs(autojump_cloc
     async def check(ip_monitor: Monitor) -> CheckResult:
         checked_hosts.append(ip_monitor.host)
         await trio.sleep(0.1 if ip_monitor.host == healthy_ip else 60)
-        return SUCCESS
+        return PASS_RESULT
 
     await check_any_address(monitor, host, check)
     checked_hosts.clear()
@@ -140,12 +140,12 @@ async def test_slow_lookup_is_inconclusive_at_first_and_later_leaves_the_last_re
             return LookupResult((V4,))
 
     targets, monitor = TargetResolver(nursery, SlowResolver()), monitor_of("a.example.")
-    first_result = await targets.find(monitor)
+    first_result = await targets.lookup(monitor)
     assert isinstance(first_result, CheckResult)
     assert first_result.healthy is None
     await trio.sleep(4 + TTL_S_MIN)
     with trio.fail_after(2):
-        assert await targets.find(monitor) == HostAddresses((V4,))
+        assert await targets.lookup(monitor) == HostAddresses((V4,))
 
 
 async def test_monitor_list_may_change_while_a_lookup_is_in_flight(
@@ -154,10 +154,10 @@ async def test_monitor_list_may_change_while_a_lookup_is_in_flight(
     resolver = FailingResolver(failure_takes_s=4)
     resolver.failing_names = {"a.example."}
     targets, monitor = TargetResolver(nursery, resolver), monitor_of("a.example.")
-    await targets.find(monitor)
+    await targets.lookup(monitor)
     assert targets.retain({(monitor.host, monitor.port)}) == set()
     await trio.sleep(4)
-    assert "SERVFAIL" in (await targets.find(monitor)).message
+    assert "SERVFAIL" in (await targets.lookup(monitor)).message
 
 
 class FailingResolver(SystemResolver):
@@ -182,9 +182,9 @@ async def votes_on_first_target(targets: TargetResolver, seconds: int) -> list[b
     """Look up two targets of one name every second, and return the results for the first."""
     votes: list[bool | None] = []
     for _ in range(seconds):
-        result = await targets.find(monitor_of("a.example."))
+        result = await targets.lookup(monitor_of("a.example."))
         votes.append(result.healthy if isinstance(result, CheckResult) else True)
-        await targets.find(monitor_of("b.example."))
+        await targets.lookup(monitor_of("b.example."))
         await trio.sleep(1)
     return votes
 

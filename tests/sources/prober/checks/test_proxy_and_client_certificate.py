@@ -20,7 +20,7 @@ import trustme
 from dnslb.cli.check.endpoints import check_endpoints_once
 from dnslb.config.tables.client_certificate import read_client_certificate
 from dnslb.errors import InvalidValue
-from dnslb.model.balancers.auto_checks import AutoCheck, endpoints_of, template_endpoint
+from dnslb.model.balancers.auto_checks import AutoCheck, expand_check, template_endpoint
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.http_options import AGENT_CERTIFICATE, HttpOptions, SourcedValue
@@ -127,7 +127,7 @@ def test_checks_with_a_header_avoid_the_fast_paths_which_send_none(protocol):
 
 def test_every_auto_detected_check_keeps_the_header():
     server = template_endpoint("www.example.org", "192.0.2.1", proxy_protocol="v2")
-    checks = endpoints_of(server, AutoCheck("https", 443), "/up")
+    checks = expand_check(server, AutoCheck("https", 443), "/up")
     assert [candidate.monitor.proxy_protocol for candidate in checks] == ["v2"] * 3
 
 

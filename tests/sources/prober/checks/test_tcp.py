@@ -78,7 +78,7 @@ def test_checks_at_high_volume_leave_no_port_in_time_wait(leaves_port: bool) -> 
         sock.connect(listener.getsockname())
         local_address = sock.getsockname()
         connection, _ = listener.accept()
-        tcp.close_gracefully(sock, leaves_port=leaves_port)
+        tcp.close_gracefully(sock, allow_time_wait=leaves_port)
         assert connection.recv(1) == b""
         connection.close()
         with pytest.raises(OSError, match="in use") if leaves_port else contextlib.nullcontext():

@@ -20,7 +20,7 @@ from dnslb.model.balancers.auto_checks import is_page_check
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.http_options import HttpOptions
 from dnslb.model.checks.monitor import DEFAULT_PATH, Monitor, to_address
-from dnslb.model.sanitize_text import excerpt
+from dnslb.model.sanitize_text import safe_excerpt
 from dnslb.sources.prober.checks.diagnosis.protocol_mismatch import find_mismatch
 from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.checks.web.codec import HUNG_UP, NOT_HTTP
@@ -30,7 +30,7 @@ from dnslb.sources.prober.result import CheckFailed, CheckResult
 
 # An unclosed element or comment extends to the end of the page, as in a browser. If it failed to
 # match instead, the search would restart at each later "<" and take quadratic time.
-_MARKUP = re.compile(
+_MARKUP_RE = re.compile(
     rb"<head\b.*?(?:</head\s*>|(?=<body\b)|\Z)|<(script|style)\b.*?(?:</\1\s*>|\Z)"
     rb"|<!--.*?(?:-->|\Z)|<[^<>]*>",
     re.DOTALL | re.IGNORECASE,
@@ -56,17 +56,17 @@ def is_worth_diagnosing(monitor: Monitor, reason: Reason, *, has_passed: bool) -
 
 
 async def diagnose(
-    monitor: Monitor, names: Collection[str], trust: TrustStore, why: Reason, *, has_passed: bool
+    monitor: Monitor, names: Collection[str], trust: TrustStore, err: Reason, *, has_passed: bool
 ) -> str | Reason:
-    """Return a reason that replaces ``why`` if the cause is found, or else text to append to it."""
-    if not has_passed and (cause := await find_mismatch(monitor, trust, why)):
+    """Return a reason that replaces ``err`` if the cause is found, or else text to append to it."""
+    if not has_passed and (cause := await find_mismatch(monitor, trust, err)):
         return cause._replace(detail=_advice(monitor, cause))
-    if http.is_body_mismatch(monitor, why) and is_page_check(monitor):
+    if http.is_body_mismatch(monitor, err) and is_page_check(monitor):
         body_text = await _body_excerpt(monitor, trust, names)
         return f'; received "{body_text}"' if body_text else ""
     if is_page_check(monitor):
         return ""
-    return _advice(monitor, why) or await explain(monitor, names, trust, why, has_passed=has_passed)
+    return _advice(monitor, err) or await explain(monitor, names, trust, err, has_passed=has_passed)
 
 
 def _advice(monitor: Monitor, reason: Reason) -> str:
@@ -87,11 +87,11 @@ async def explain(
     if not any((monitor.path, reason.redirected_to)) and reason.kind == "status":
         path_note = f" for the default path {DEFAULT_PATH}"
     if not has_passed and http.body_regex_of(monitor) is None:
-        for attempt, settings in _variants(monitor, names):
+        for variant, settings in _variants(monitor, names):
             if reason.may_be_rate_limit:
                 await trio.sleep(REQUEST_GAP_S)
             with trio.move_on_after(monitor.timeout_s):
-                if (await http.check(attempt, trust, names)).healthy:
+                if (await http.check(variant, trust, names)).healthy:
                     return f"{path_note}; the check passes with {' and '.join(settings)}"
     if not has_passed and (fix := _CERTIFICATE_FIXES.get(reason)):
         return f"; {fix}"
@@ -131,12 +131,12 @@ def _variants(monitor: Monitor, names: Collection[str]) -> Iterator[tuple[Monito
     for protocol in protocols:
         for path in paths:
             for host in dict.fromkeys(hosts):
-                attempt = replace(monitor, protocol=protocol, path=path, host_header=host)
-                settings = [] if attempt.url == monitor.url else [attempt.url]
+                variant = replace(monitor, protocol=protocol, path=path, host_header=host)
+                settings = [] if variant.url == monitor.url else [variant.url]
                 if host != monitor.host_header:
                     settings.append(f'host-header = "{host}"')
                 if settings:
-                    yield attempt, settings
+                    yield variant, settings
 
 
 def _is_host(name: str) -> bool:
@@ -153,8 +153,8 @@ async def _body_excerpt(monitor: Monitor, trust_store: TrustStore, names: Collec
     if options.headers or options.method == "HEAD":
         return ""  # some servers echo rejected credentials
     # Read the body of every response except a redirect that the check would follow.
-    expect = (200, 299, 400, 599, *monitor.expect)
-    lenient_monitor = replace(monitor, expect=expect, http=replace(options, body="any"))
+    status_ranges = (200, 299, 400, 599, *monitor.expect)
+    lenient_monitor = replace(monitor, expect=status_ranges, http=replace(options, body="any"))
     target = http.first_target(monitor)
     with contextlib.suppress(CheckFailed), trio.move_on_after(monitor.timeout_s):
         for _ in range(http.REQUESTS_MAX):
@@ -168,4 +168,4 @@ async def _body_excerpt(monitor: Monitor, trust_store: TrustStore, names: Collec
 
 def excerpt_of(page: bytes) -> str:
     """Return the start of a page as plain text; "" if it might contain a secret."""
-    return excerpt(" ".join(_MARKUP.sub(b" ", page).decode(errors="replace").split()))
+    return safe_excerpt(" ".join(_MARKUP_RE.sub(b" ", page).decode(errors="replace").split()))

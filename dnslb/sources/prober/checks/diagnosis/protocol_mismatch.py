@@ -9,11 +9,11 @@ import trio
 
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
-from dnslb.net.http2_preface import PREFACE
+from dnslb.net.http2_preface import HTTP2_PREFACE
 from dnslb.sources.prober.checks import proxy_header
 from dnslb.sources.prober.checks.buffered_connection import Connection
 from dnslb.sources.prober.checks.diagnosis.proxy_protocol_detection import (
-    EXPECTS_PROXY,
+    EXPECTS_PROXY_REASON,
     expects_proxy_protocol,
 )
 from dnslb.sources.prober.checks.web import http
@@ -23,7 +23,7 @@ from dnslb.sources.prober.result import CheckFailed
 
 # Each side begins with a SETTINGS frame: a length, then this type, flags and stream (RFC 9113 3.4).
 _SETTINGS = b"\x04" + bytes(5)
-_HTTP2_PREFACE = PREFACE + b"\r\nSM\r\n\r\n" + bytes(3) + _SETTINGS
+_HTTP2_PREFACE = HTTP2_PREFACE + b"\r\nSM\r\n\r\n" + bytes(3) + _SETTINGS
 
 
 async def find_mismatch(monitor: Monitor, trust_store: TrustStore, reason: Reason) -> Reason | None:
@@ -37,7 +37,7 @@ async def find_mismatch(monitor: Monitor, trust_store: TrustStore, reason: Reaso
             # Keep the kind "not-http", by which auto-detection falls back to a TCP check.
             return Reason(reason.kind, cause="http2")
     has_hung_up = reason == HUNG_UP.reason
-    return EXPECTS_PROXY if has_hung_up and await expects_proxy_protocol(monitor) else None
+    return EXPECTS_PROXY_REASON if has_hung_up and await expects_proxy_protocol(monitor) else None
 
 
 async def _is_http2_only(monitor: Monitor, trust_store: TrustStore, reason: Reason) -> bool:
@@ -59,8 +59,8 @@ async def _negotiate_alpn(monitor: Monitor, context: ssl.SSLContext) -> str | No
     """Return the protocol that the server selects with ALPN; None if the handshake fails."""
     with await proxy_header.connect(monitor) as sock:
         try:
-            tcp = trio.SocketStream(trio.socket.from_stdlib_socket(sock))
-            stream = await http.handshake(http.first_target(monitor), tcp, context, None, monitor)
+            conn = trio.SocketStream(trio.socket.from_stdlib_socket(sock))
+            stream = await http.handshake(http.first_target(monitor), conn, context, None, monitor)
         except (CheckFailed, OSError, trio.BrokenResourceError):
             return None
         alpn_protocol: str | None = stream.selected_alpn_protocol()

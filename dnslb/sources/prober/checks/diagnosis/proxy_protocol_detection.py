@@ -16,7 +16,7 @@ from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.checks.web.codec import CheckExchange
 from dnslb.sources.prober.result import CheckFailed
 
-EXPECTS_PROXY = Reason("other", cause="proxy-protocol")
+EXPECTS_PROXY_REASON = Reason("other", cause="proxy-protocol")
 # Matches a reply that shows that the server understood the request: a TLS handshake record, or any
 # HTTP status except 400, 501 and 505.
 _VALID_REPLY = re.compile(rb"\x16\x03|HTTP/1\.[01] (?!400|501|505)")
@@ -34,7 +34,7 @@ async def expects_proxy_protocol(monitor: Monitor) -> bool:
         request = _client_hello(target.host)
     else:
         request = CheckExchange(
-            target.target, target.authority, monitor, False, is_open=True, method="GET"
+            target.target, target.authority, monitor, False, omit_headers=True, method="GET"
         ).request
     with trio.move_on_after(monitor.timeout_s):
         try:

@@ -28,7 +28,7 @@ class ResponseSample(NamedTuple):
 
     data: bytes = b""
     """The bytes received; empty if the server sent nothing or closed the connection."""
-    login: CheckResult | None = None
+    login_result: CheckResult | None = None
     """The result of logging in, if ``data`` is a MySQL greeting."""
     login_error: bytes = b""
     """The error packet with which MySQL refused the login."""
@@ -58,16 +58,16 @@ async def sample_response(
 
     with contextlib.suppress(CheckFailed), trio.move_on_after(CONNECT_S_MAX) as connect_scope:
 
-        async def begin(connection: Connection) -> bytes:
+        async def on_connected(connection: Connection) -> bytes:
             connect_scope.deadline = math.inf
             return await exchange(connection)
 
         if trust_store is not None:
-            await tls.run(monitor, trust_store, None, begin)
+            await tls.run(monitor, trust_store, None, on_connected)
         else:
             with await proxy_header.connect(monitor) as sock:
                 connection = Connection(sock)
-                await connection.close_gracefully(await begin(connection), math.inf)
+                await connection.close_gracefully(await on_connected(connection), math.inf)
     return sample
 
 

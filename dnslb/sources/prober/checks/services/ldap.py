@@ -8,7 +8,7 @@ from dnslb.sources.prober.result import failed
 
 _BIND_REQUEST = bytes.fromhex("300c 020101 6007 020103 0400 8000")
 _UNBIND_REQUEST = bytes.fromhex("3005 020102 4200")
-_SEQUENCE, _INTEGER, _BIND_RESPONSE, _ENUMERATED = 0x30, 0x02, 0x61, 0x0A
+_SEQUENCE_TAG, _INTEGER_TAG, _BIND_RESPONSE_TAG, _ENUMERATED_TAG = 0x30, 0x02, 0x61, 0x0A
 _UNAVAILABLE_CODES = {51: "busy", 52: "unavailable"}
 _HEALTHY_CODES = (0, 7, 8, 13, 48, 49, 50, 53)
 """The result codes for success and for a refused bind, such as an anonymous or unencrypted one."""
@@ -16,10 +16,10 @@ _HEALTHY_CODES = (0, 7, 8, 13, 48, 49, 50, 53)
 
 async def exchange(connection: Connection) -> Reply:
     await connection.send(_BIND_REQUEST)
-    await _read_header(connection, _SEQUENCE)
-    await connection.read(await _read_header(connection, _INTEGER))
-    await _read_header(connection, _BIND_RESPONSE)
-    code = int.from_bytes(await connection.read(await _read_header(connection, _ENUMERATED)))
+    await _read_header(connection, _SEQUENCE_TAG)
+    await connection.read(await _read_header(connection, _INTEGER_TAG))
+    await _read_header(connection, _BIND_RESPONSE_TAG)
+    code = int.from_bytes(await connection.read(await _read_header(connection, _ENUMERATED_TAG)))
     if code in _UNAVAILABLE_CODES:
         return Reply(failed(f"the LDAP server is {_UNAVAILABLE_CODES[code]}, result code {code}"))
     if code in _HEALTHY_CODES:
@@ -27,10 +27,10 @@ async def exchange(connection: Connection) -> Reply:
     return Reply(tolerated_error(f"LDAP result code {code}"), _UNBIND_REQUEST)
 
 
-async def _read_header(connection: Connection, tag: int) -> int:
+async def _read_header(connection: Connection, expected_tag: int) -> int:
     """Read the tag and length of a BER element, and return the length."""
     read_tag, length = await connection.read(2)
-    if read_tag != tag or length > 0x84:
+    if read_tag != expected_tag or length > 0x84:
         raise unexpected("LDAP")
     # Active Directory uses the long form even for short elements.
     return length if length < 0x80 else int.from_bytes(await connection.read(length - 0x80))

@@ -32,7 +32,7 @@ from dnslb.sources.prober.checks.service_base import (
     tolerated_error,
 )
 from dnslb.sources.prober.checks.web.http import CheckServices
-from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult, failed
+from dnslb.sources.prober.result import PASS_RESULT, CheckFailed, CheckResult, failed
 
 REFUSED_RETRY_S = 300.0
 """How long to wait before logging in again after the server refused a login.
@@ -45,10 +45,10 @@ LOGIN_REFUSED_RESULT = CheckResult(True, Reason("login-refused"))
 # CLIENT_LONG_PASSWORD, CLIENT_PROTOCOL_41, CLIENT_SECURE_CONNECTION and CLIENT_PLUGIN_AUTH
 _CAPABILITIES = 0x1 | 0x200 | 0x8000 | 0x80000
 _LOGIN = struct.pack("<IIB23x", _CAPABILITIES, 1 << 24, 33) + b"dnslb\0\0mysql_native_password\0"
-_QUIT = b"\x01"
+_QUIT_COMMAND = b"\x01"
 _GREETING, _OK, _AUTH_SWITCH, _ERROR = b"\x0a", b"\x00", b"\xfe", b"\xff"
 _PACKET_BYTES_MAX = 1024
-_OFFLINE_MODE = 3032
+_OFFLINE_MODE_CODE = 3032
 _UNAVAILABLE_CODES = {
     1040: "too many connections",
     1041: "out of memory",
@@ -56,7 +56,7 @@ _UNAVAILABLE_CODES = {
     1053: "shutting down",
     1135: "cannot create a thread",
     2003: "the router cannot reach a server",
-    _OFFLINE_MODE: "offline mode",
+    _OFFLINE_MODE_CODE: "offline mode",
     3168: "not available",
 }
 _LOGIN_REFUSED_CODES = (1044, 1045, 1698)
@@ -74,11 +74,11 @@ async def check(
     monitor: Monitor, states: ServerStates, services: CheckServices | None
 ) -> CheckResult:
     """Run one check. The caller enforces the timeout."""
-    until = service_base.soft_deadline(monitor)
+    deadline = service_base.soft_deadline(monitor)
     state = states.state_for(monitor)
     async with state.lock:
         if (connection := state.unfinished_session) is None:
-            is_backing_off = mono_s() < state.refused_at + REFUSED_RETRY_S
+            is_backing_off = mono_s() < state.login_refused_mono + REFUSED_RETRY_S
             try:
                 sock = await tcp.connect(monitor.host, monitor.port, half_open=is_backing_off)
             except CheckFailed as failure:
@@ -88,14 +88,14 @@ async def check(
             # process was slow, MySQL has seen the connection, so finish the login instead.
             if is_backing_off and not _has_data(sock):
                 sock.close()
-                return state.refusal
+                return state.refusal_result
             _enable_keepalive(sock)
             proxy_header.send_header(sock, monitor)
             connection = state.unfinished_session = Session(sock, monitor)
         if services is not None:
             services.connected()
         return (
-            await service_base.run_exchange(partial(_finish, state), connection, states, until)
+            await service_base.run_exchange(partial(_do_login, state), connection, states, deadline)
         ).result
 
 
@@ -105,7 +105,7 @@ async def log_in_once(connection: Connection) -> tuple[CheckResult, bytes]:
     Returns the result, and the server's error packet if it sent one. Raises `CheckFailed`.
     """
     state = ServerState()
-    return await _log_in(connection, state), state.last_error
+    return await _log_in(connection, state), state.last_error_packet
 
 
 def _has_data(sock: socket.socket) -> bool:
@@ -122,7 +122,7 @@ def _enable_keepalive(sock: socket.socket) -> None:
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 5000)
 
 
-async def _finish(state: ServerState, session: Session) -> Reply:
+async def _do_login(state: ServerState, session: Session) -> Reply:
     """Finish the handshake and close the connection; if cancelled, leave it for the next check."""
     try:
         reply = Reply(await _log_in(session, state))
@@ -140,21 +140,21 @@ def _close(state: ServerState, session: Session) -> None:
 
 
 async def _log_in(connection: Connection, state: ServerState) -> CheckResult:
-    state.refused_at = -math.inf
+    state.login_refused_mono = -math.inf
     while True:
         sequence_id, payload = await _read_packet(connection)
-        kind = payload[:1]
-        if kind == _ERROR:
-            state.last_error = payload
+        packet_type = payload[:1]
+        if packet_type == _ERROR:
+            state.last_error_packet = payload
             return _result_of_error(payload, state)
-        if kind == _GREETING and not state.has_sent_login:
+        if packet_type == _GREETING and not state.has_sent_login:
             state.has_sent_login = True
-            await connection.send(_packet(sequence_id + 1, _LOGIN))
-        elif kind == _AUTH_SWITCH and state.has_sent_login:
-            await connection.send(_packet(sequence_id + 1, b""))  # send an empty password
-        elif kind == _OK and state.has_sent_login:
-            await connection.send(_packet(0, _QUIT))
-            return SUCCESS
+            await connection.send(_encode_packet(sequence_id + 1, _LOGIN))
+        elif packet_type == _AUTH_SWITCH and state.has_sent_login:
+            await connection.send(_encode_packet(sequence_id + 1, b""))  # send an empty password
+        elif packet_type == _OK and state.has_sent_login:
+            await connection.send(_encode_packet(0, _QUIT_COMMAND))
+            return PASS_RESULT
         else:
             raise unexpected("MySQL")
 
@@ -163,19 +163,19 @@ def _result_of_error(packet: bytes, state: ServerState) -> CheckResult:
     code = int.from_bytes(packet[1:3], "little")
     message = packet[9:] if packet[3:4] == b"#" else packet[3:]  # "#" precedes an SQLSTATE
     if b"in offline mode" in message:  # newer versions have several codes for it
-        code = _OFFLINE_MODE
+        code = _OFFLINE_MODE_CODE
     if code in _UNAVAILABLE_CODES:
         return failed(f"MySQL responded with error {code}, {_UNAVAILABLE_CODES[code]}")
     error = f"{code} {quote_error(message)}"
     if not state.has_sent_login:
-        return SUCCESS if code in _HOST_REJECTED_CODES else tolerated_error(error)
-    state.refused_at = mono_s()
+        return PASS_RESULT if code in _HOST_REJECTED_CODES else tolerated_error(error)
+    state.login_refused_mono = mono_s()
     fallback_result = tolerated_error(f"{error}; next login in 5 minutes")
-    state.refusal = LOGIN_REFUSED_RESULT if code in _LOGIN_REFUSED_CODES else fallback_result
-    return state.refusal
+    state.refusal_result = LOGIN_REFUSED_RESULT if code in _LOGIN_REFUSED_CODES else fallback_result
+    return state.refusal_result
 
 
-def _packet(sequence_id: int, payload: bytes) -> bytes:
+def _encode_packet(sequence_id: int, payload: bytes) -> bytes:
     return len(payload).to_bytes(3, "little") + bytes([sequence_id % 256]) + payload
 
 

@@ -7,13 +7,13 @@ import struct
 
 from dnslb.sources.prober.checks.buffered_connection import Connection, unexpected
 from dnslb.sources.prober.checks.service_base import Reply, quote_error, tolerated_error
-from dnslb.sources.prober.result import SUCCESS, CheckResult, failed
+from dnslb.sources.prober.result import PASS_RESULT, CheckResult, failed
 
 _HEADER = struct.Struct("!cI")
-_PARAMETERS = b"user\0dnslb\0database\0postgres\0\0"
-STARTUP_MESSAGE = struct.pack("!IHH", 8 + len(_PARAMETERS), 3, 0) + _PARAMETERS
+_STARTUP_PARAMETERS = b"user\0dnslb\0database\0postgres\0\0"
+STARTUP_MESSAGE = struct.pack("!IHH", 8 + len(_STARTUP_PARAMETERS), 3, 0) + _STARTUP_PARAMETERS
 _STARTUP_WITHOUT_USER = struct.pack("!IHH", 9, 3, 0) + b"\0"
-_TERMINATE = _HEADER.pack(b"X", 4)
+_TERMINATE_MESSAGE = _HEADER.pack(b"X", 4)
 _AUTHENTICATION_OK = bytes(4)
 _MESSAGE_BYTES_MAX = 30_000
 # These patterns match an error as "SQLSTATE message". PgBouncer gives all of its own errors the
@@ -26,8 +26,8 @@ _UNAVAILABLE_ERRORS = re.compile(
 )
 # With auth_user, PgBouncer looks up the user in the database that the check names. If only that
 # database is closed to it, clients of the others are served. Older versions do not give the cause.
-_NO_ACCESS_TO_DATABASE = re.compile(rb'08P01 .*cached error: .*(pg_hba\.conf|database "postgres")')
-_LOGIN_REFUSED = re.compile(
+_DATABASE_DENIED_RE = re.compile(rb'08P01 .*cached error: .*(pg_hba\.conf|database "postgres")')
+_LOGIN_REFUSED_RE = re.compile(
     # Invalid authorization, an unknown database, and a missing privilege.
     rb"28|3D000|42501"
     rb"|08P01 .*(no such (user|database)|authentication failed|login rejected|SSL required)"
@@ -35,19 +35,19 @@ _LOGIN_REFUSED = re.compile(
 
 
 async def exchange(connection: Connection) -> Reply:
-    kind, body = await _start(connection)
-    if kind == b"E":
+    message_type, body = await _startup(connection)
+    if message_type == b"E":
         return Reply(_result_of_error(body))
     # The server logs nothing if a client closes when asked for a password.
-    return Reply(quit_message=_TERMINATE if body == _AUTHENTICATION_OK else b"")
+    return Reply(quit_message=_TERMINATE_MESSAGE if body == _AUTHENTICATION_OK else b"")
 
 
 def _result_of_error(body: bytes) -> CheckResult:
     fields = {field[:1]: field[1:] for field in body.split(b"\0")}
     error = b"%b %b" % (fields.get(b"C", b""), fields.get(b"M", b""))
-    if _UNAVAILABLE_ERRORS.match(error) and not _NO_ACCESS_TO_DATABASE.match(error):
+    if _UNAVAILABLE_ERRORS.match(error) and not _DATABASE_DENIED_RE.match(error):
         return failed(f"PostgreSQL responded with the error {quote_error(error)}")
-    return SUCCESS if _LOGIN_REFUSED.match(error) else tolerated_error(quote_error(error))
+    return PASS_RESULT if _LOGIN_REFUSED_RE.match(error) else tolerated_error(quote_error(error))
 
 
 async def is_pooler(connection: Connection) -> bool:
@@ -56,8 +56,8 @@ async def is_pooler(connection: Connection) -> bool:
     Both reject a session without a user name, but only PostgreSQL adds the name of the C function
     (the field ``R``) to its errors.
     """
-    kind, body = await _start(connection, _STARTUP_WITHOUT_USER)
-    return kind == b"E" and not any(field.startswith(b"R") for field in body.split(b"\0"))
+    message_type, body = await _startup(connection, _STARTUP_WITHOUT_USER)
+    return message_type == b"E" and not any(field.startswith(b"R") for field in body.split(b"\0"))
 
 
 async def requires_password(connection: Connection) -> bool | None:
@@ -65,16 +65,16 @@ async def requires_password(connection: Connection) -> bool | None:
 
     A server that does not ask may log every check.
     """
-    kind, body = await _start(connection)
-    if kind == b"E":
+    message_type, body = await _startup(connection)
+    if message_type == b"E":
         return False if _result_of_error(body).healthy else None
     return body != _AUTHENTICATION_OK
 
 
-async def _start(connection: Connection, message: bytes = STARTUP_MESSAGE) -> tuple[bytes, bytes]:
+async def _startup(connection: Connection, message: bytes = STARTUP_MESSAGE) -> tuple[bytes, bytes]:
     """Send a startup message, and return the type and body of the response."""
     await connection.send(message)
-    kind, length = _HEADER.unpack(await connection.read(_HEADER.size))
-    if kind not in (b"R", b"E") or not 8 <= length <= _MESSAGE_BYTES_MAX:
+    message_type, length = _HEADER.unpack(await connection.read(_HEADER.size))
+    if message_type not in (b"R", b"E") or not 8 <= length <= _MESSAGE_BYTES_MAX:
         raise unexpected("PostgreSQL")
-    return kind, await connection.read(length - 4)
+    return message_type, await connection.read(length - 4)

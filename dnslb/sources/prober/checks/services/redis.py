@@ -7,7 +7,7 @@ import re
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.sources.prober.checks.buffered_connection import unexpected
 from dnslb.sources.prober.checks.service_base import Reply, Session, quote_error, tolerated_error
-from dnslb.sources.prober.result import SUCCESS, CheckResult, failed, not_checked
+from dnslb.sources.prober.result import PASS_RESULT, CheckResult, failed, not_checked
 
 _ERROR = re.compile(rb"-([A-Z]{1,20})\b")
 _UNAVAILABLE_ERRORS = re.compile(
@@ -15,9 +15,9 @@ _UNAVAILABLE_ERRORS = re.compile(
 )
 # A server that demands a login has processed the command, so it is not hung.
 _LOGIN_ERRORS = (b"-NOAUTH", b"-NOPERM")
-_ROLES = {b"master": "primary", b"slave": "replica", b"sentinel": "sentinel"}
+_ROLE_BY_REDIS_NAME = {b"master": "primary", b"slave": "replica", b"sentinel": "sentinel"}
 # A replica that has never had a link to a primary reports -1, or in old versions the Unix time.
-_NEVER_SYNCHRONIZED = re.compile(rb"master_link_down_since_seconds:(-1|\d{10})")
+_NEVER_SYNCHRONIZED_RE = re.compile(rb"master_link_down_since_seconds:(-1|\d{10})")
 _BULK_LENGTH = re.compile(rb"\$(\d{1,5})")
 
 
@@ -38,22 +38,22 @@ async def _ping(session: Session) -> CheckResult:
             return failure
     line = await _request(session, b"PING")
     if line.startswith(b"+PONG"):
-        return SUCCESS
+        return PASS_RESULT
     if not line.startswith(_LOGIN_ERRORS):
         return _failure_to_serve(line) or tolerated_error(_quoted_error(line))
     if monitor.password is None:
-        return SUCCESS
+        return PASS_RESULT
     return tolerated_error(f"{_quoted_error(line)}; check the user and password settings")
 
 
 async def _verify_role(session: Session) -> CheckResult:
     if not (line := await _request(session, b"ROLE")).startswith(b"*"):
         return _unknown_role_result("ROLE", line)
-    if (role := _ROLES.get(await _read_string(session))) is None:
+    if (role := _ROLE_BY_REDIS_NAME.get(await _read_string(session))) is None:
         raise unexpected("Redis")
     if role != session.monitor.role:
         return CheckResult(False, Reason("wrong-role", f"{role}, not a {session.monitor.role}"))
-    return await _verify_synchronized(session) if role == "replica" else SUCCESS
+    return await _verify_synchronized(session) if role == "replica" else PASS_RESULT
 
 
 async def _verify_synchronized(session: Session) -> CheckResult:
@@ -63,13 +63,13 @@ async def _verify_synchronized(session: Session) -> CheckResult:
     replication_state = await _read_string(session)
     await session.read_line()  # the replication offset
     if replication_state == b"connected":
-        return SUCCESS
+        return PASS_RESULT
     line = await _request(session, b"INFO", b"replication")
-    if (length := _BULK_LENGTH.fullmatch(line)) is None:
+    if (length_match := _BULK_LENGTH.fullmatch(line)) is None:
         return _unknown_role_result("INFO", line)
-    if _NEVER_SYNCHRONIZED.search(await session.read(int(length[1]))):
+    if _NEVER_SYNCHRONIZED_RE.search(await session.read(int(length_match[1]))):
         return failed("the Redis replica has not synchronized with a primary since it started")
-    return SUCCESS
+    return PASS_RESULT
 
 
 def _failure_to_serve(line: bytes) -> CheckResult | None:
@@ -98,9 +98,9 @@ async def _read_string(session: Session) -> bytes:
 
 async def _request(session: Session, *args: bytes) -> bytes:
     """Send a command, and return the first line of the reply."""
-    await session.send(_command(*args))
+    await session.send(_encode_command(*args))
     return await session.read_line()
 
 
-def _command(*args: bytes) -> bytes:
+def _encode_command(*args: bytes) -> bytes:
     return b"*%d\r\n" % len(args) + b"".join(b"$%d\r\n%b\r\n" % (len(arg), arg) for arg in args)

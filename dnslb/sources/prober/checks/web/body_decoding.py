@@ -6,14 +6,14 @@ import codecs
 import re
 import zlib
 
-_WBITS = {"gzip": (31,), "x-gzip": (31,), "deflate": (15, -15)}
+_WBITS_BY_ENCODING = {"gzip": (31,), "x-gzip": (31,), "deflate": (15, -15)}
 """zlib's container formats by Content-Encoding. Some servers send deflate without its header."""
-_CHARSET = re.compile(r"""charset\s*=\s*["']?([\w-]+)""", re.IGNORECASE)
+_CHARSET_RE = re.compile(r"""charset\s*=\s*["']?([\w-]+)""", re.IGNORECASE)
 _META_TAG = re.compile(r"<meta\s[^>]*", re.IGNORECASE)
 _META_BYTES_MAX = 1024
 # Only these charsets are decoded. The server chooses the charset, and some of Python's other codecs
 # take quadratic time.
-_WEB_CHARSETS = re.compile(
+_WEB_CHARSET_RE = re.compile(
     r"iso-8859-[0-9]{1,2}|windows-125[0-8]|koi8-[ru]|shift[_-]jis|euc-(jp|kr)|iso-2022-jp"
     r"|gbk|gb18030|big5|utf-16[lb]e"
 )
@@ -32,7 +32,7 @@ def decompress(body: bytes, encoding: str, bytes_max: int) -> bytes:
 
     A body is returned unchanged if its encoding is unsupported or not what the header claims.
     """
-    for wbits in _WBITS.get(encoding.lower(), ()):
+    for wbits in _WBITS_BY_ENCODING.get(encoding.lower(), ()):
         try:
             return zlib.decompressobj(wbits).decompress(body, bytes_max) or body
         except zlib.error:
@@ -51,10 +51,10 @@ def to_utf8(body: bytes, content_type: str) -> bytes:
     if _is_utf8(body):
         return body
     meta_tags = _META_TAG.findall(body[:_META_BYTES_MAX].decode("latin-1"))
-    match = _CHARSET.search(" ".join((content_type, *meta_tags)))
+    match = _CHARSET_RE.search(" ".join((content_type, *meta_tags)))
     label = match[1].lower() if match else ""
     charset = _CHARSET_ALIASES.get(label, label)
-    if not _WEB_CHARSETS.fullmatch(charset):
+    if not _WEB_CHARSET_RE.fullmatch(charset):
         return body
     try:
         return body.decode(charset, "replace").encode()

@@ -17,13 +17,13 @@ from dnslb.net.clock import wall_s
 from dnslb.net.tls import TlsError
 from dnslb.sources.prober.result import CheckFailed, CheckResult, not_checked
 
-_PEM = re.compile(rb"-----BEGIN CERTIFICATE-----([A-Za-z0-9+/=\s]+)-----END")
+_PEM_CERT_RE = re.compile(rb"-----BEGIN CERTIFICATE-----([A-Za-z0-9+/=\s]+)-----END")
 # The DER form of a certificate's validity (RFC 5280, 4.1.2.5): a sequence of two times. The
 # standard library reveals it only for a peer's certificate.
-_VALIDITY = re.compile(rb"\x30[\x1e\x20\x22]" + rb"(?:\x17\x0d|\x18\x0f)(\d{12}|\d{14})Z" * 2)
+_VALIDITY_RE = re.compile(rb"\x30[\x1e\x20\x22]" + rb"(?:\x17\x0d|\x18\x0f)(\d{12}|\d{14})Z" * 2)
 _REJECTION_PREFIX = "the server rejects the check's client certificate, which "
 _EXPIRED_RESULT = not_checked(f"{_REJECTION_PREFIX}has expired; renew client-crt")
-_NOT_YET_VALID = not_checked(f"{_REJECTION_PREFIX}is not valid yet; check the clocks")
+_NOT_YET_VALID_RESULT = not_checked(f"{_REJECTION_PREFIX}is not valid yet; check the clocks")
 _POSSIBLY_REJECTED_RESULT = not_checked(
     "the server closes the connection, and may be rejecting the check's client certificate, which "
     "no server has accepted yet"
@@ -49,8 +49,8 @@ class ClientIdentity:
     def read(cls, path: Path) -> ClientIdentity:
         """Read the validity of the certificates in a PEM file. Blocks; raises `TlsError`."""
         try:
-            chain = (base64.b64decode(block) for block in _PEM.findall(path.read_bytes()))
-            periods = list(filter(None, map(_VALIDITY.search, chain)))
+            chain = (base64.b64decode(block) for block in _PEM_CERT_RE.findall(path.read_bytes()))
+            periods = list(filter(None, map(_VALIDITY_RE.search, chain)))
             start = max((_to_wall(period[1]) for period in periods), default=-math.inf)
             return cls(path, start, min((_to_wall(span[2]) for span in periods), default=math.inf))
         except OSError as error:
@@ -59,16 +59,16 @@ class ClientIdentity:
             raise TlsError(f"{path}: the certificate is corrupt") from error
 
     @property
-    def fault(self) -> CheckResult | None:
+    def validity_error(self) -> CheckResult | None:
         """The inconclusive result for a rejection, if the certificate is not valid now."""
         now = wall_s()
         if now > self.expires_wall:
             return _EXPIRED_RESULT
-        return _NOT_YET_VALID if now < self.valid_from_wall else None
+        return _NOT_YET_VALID_RESULT if now < self.valid_from_wall else None
 
     def classify_hang_up(self, result: CheckResult) -> CheckResult:
         """Return ``result`` if the certificate is known to be good, or an inconclusive one."""
-        return self.fault or (result if self.is_accepted else _POSSIBLY_REJECTED_RESULT)
+        return self.validity_error or (result if self.is_accepted else _POSSIBLY_REJECTED_RESULT)
 
 
 def _to_wall(digits: bytes) -> float:

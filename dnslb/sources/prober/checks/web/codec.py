@@ -38,23 +38,23 @@ NOT_HTTP = CheckResult(False, Reason("not-http"))
 _REDIRECT_STATUSES = frozenset({301, 302, 303, 307, 308})
 _BODYLESS_STATUSES = frozenset({204, 304})
 # Matches the headers that we use, including obsolete line folding (RFC 9112 5.2).
-_HEADER = re.compile(
+_USED_HEADER_RE = re.compile(
     rb"\n(location|connection|content-(?:length|type|encoding)|transfer-encoding)"
     rb"[ \t]*:([^\n]*(?:\n[ \t][^\n]*)*)",
     re.IGNORECASE,
 )
-_ANY_HEADER = re.compile(r"^([^\s:]+)[ \t]*:(.*)", re.MULTILINE)
+_ANY_HEADER_RE = re.compile(r"^([^\s:]+)[ \t]*:(.*)", re.MULTILINE)
 _ORIGIN_HEADER = re.compile(rb"\n(?:%b):[^\n]{0,200}" % ORIGIN_HEADERS.encode(), re.IGNORECASE)
-_LINE_END = re.compile(rb"\r?\n")
-_BLANK_LINE = re.compile(rb"\n\r?\n")
+_LINE_END_RE = re.compile(rb"\r?\n")
+_BLANK_LINE_RE = re.compile(rb"\n\r?\n")
 # As lenient as curl: any letter case, an optional reason phrase, and any non-digit after the code.
 _STATUS_LINE = re.compile(
     rb"HTTP/(?:1\.[01]|[23](?:\.0)?) +([1-9][0-9]{2})(?![0-9])", re.IGNORECASE
 )
 _ORIGIN_HEADER_BYTES_MAX = 2048
 _LINE_FEED = ord("\n")
-_PREFIX = b"HTTP/"
-_CHUNK_SIZE = re.compile(rb"[0-9A-Fa-f]{1,8}")
+_STATUS_PREFIX = b"HTTP/"
+_CHUNK_SIZE_RE = re.compile(rb"[0-9A-Fa-f]{1,8}")
 _HEADERS_TOO_LONG = failed(f"the response headers exceed {HEAD_BYTES_MAX} bytes")
 
 
@@ -109,19 +109,19 @@ class CheckResponse(NamedTuple):
 
 
 def _find_blank_line(data: bytes) -> re.Match[bytes] | None:
-    return _LINE_END.match(data) or _BLANK_LINE.search(data)
+    return _LINE_END_RE.match(data) or _BLANK_LINE_RE.search(data)
 
 
 def _parse_headers(head: bytes) -> list[tuple[str, str]]:
-    pairs = _ANY_HEADER.findall(head.decode("latin-1"))
+    pairs = _ANY_HEADER_RE.findall(head.decode("latin-1"))
     return [(name.lower(), value.strip(" \t\r")) for name, value in pairs]
 
 
 def _join_headers(lines: list[tuple[str, str]]) -> dict[str, str]:
-    values: dict[str, list[str]] = {}
+    values_by_name: dict[str, list[str]] = {}
     for name, value in lines:
-        values.setdefault(name, []).append(value)
-    return {name: ", ".join(parts) for name, parts in values.items()}
+        values_by_name.setdefault(name, []).append(value)
+    return {name: ", ".join(parts) for name, parts in values_by_name.items()}
 
 
 # Cached, because this runs for every successful check and a server's responses rarely differ in
@@ -183,7 +183,7 @@ class CheckExchange:
 
     Send `request`, then feed incoming data to `receive` until it returns the response.
 
-    ``keep_alive`` requests a keep-alive connection. ``is_open`` means that an https check was
+    ``keep_alive`` requests a keep-alive connection. ``omit_headers`` means that an https check was
     redirected to plain http, so the monitor's custom headers, which may be secret, are omitted.
     ``method`` overrides the monitor's method. ``cookies`` is added to the Cookie header.
     """
@@ -209,7 +209,7 @@ class CheckExchange:
         monitor: Monitor,
         keep_alive: bool,
         *,
-        is_open: bool = False,
+        omit_headers: bool = False,
         method: Method | None = None,
         cookies: str = "",
     ) -> None:
@@ -218,7 +218,7 @@ class CheckExchange:
             options = replace(options, method=method)
         self._has_body_match = bool(options.body)
         self._is_head = options.method == "HEAD"
-        if is_open and options.headers:
+        if omit_headers and options.headers:
             options = replace(options, headers=())
         self.request = _request(target, authority, options, keep_alive, cookies)
         self._expected_statuses = monitor.expect
@@ -231,7 +231,7 @@ class CheckExchange:
         self._parser = self._read_response()
 
     @property
-    def has_begun(self) -> bool:
+    def has_response_data(self) -> bool:
         """Whether any response data has arrived."""
         return self._bytes_left < HEAD_BYTES_MAX
 
@@ -296,7 +296,7 @@ class CheckExchange:
 
         Headers are read only to skip an interim response, to find Location, or to reach the body.
         """
-        while (line := (yield from self._read_line(_PREFIX))) is not None:
+        while (line := (yield from self._read_line(_STATUS_PREFIX))) is not None:
             if (match := _STATUS_LINE.match(line)) is None:
                 raise CheckFailed(NOT_HTTP)
             status = int(match[1])
@@ -305,23 +305,21 @@ class CheckExchange:
                 is_expected = self._is_expected_status(status)
                 if is_expected or status not in _REDIRECT_STATUSES:
                     if is_expected and self._has_body_match:
-                        arrived = yield from self._read_headers(headers)
+                        head = yield from self._read_headers(headers)
                         self._headers = headers
                         body = _decode_body((yield from self._read_body(status, headers)), headers)
                     else:
-                        arrived, body = bytes(self._buffer), b""
-                    return CheckResponse(
-                        status, is_expected, b"", line[5:8] == b"1.0", body, arrived
-                    )
-                arrived = yield from self._read_headers(headers)
-                return CheckResponse(status, False, headers.get(b"location", b""), raw_data=arrived)
+                        head, body = bytes(self._buffer), b""
+                    return CheckResponse(status, is_expected, b"", line[5:8] == b"1.0", body, head)
+                head = yield from self._read_headers(headers)
+                return CheckResponse(status, False, headers.get(b"location", b""), raw_data=head)
             yield from self._read_headers(headers)
         raise CheckFailed(HUNG_UP)
 
     def _is_expected_status(self, status: int) -> bool:
-        expect = self._expected_statuses
-        return expect[0] <= status <= expect[1] or any(
-            expect[i] <= status <= expect[i + 1] for i in range(2, len(expect), 2)
+        ranges = self._expected_statuses
+        return ranges[0] <= status <= ranges[1] or any(
+            ranges[i] <= status <= ranges[i + 1] for i in range(2, len(ranges), 2)
         )
 
     def _read_body(self, status: int, headers: dict[bytes, bytes]) -> Generator[None, None, bytes]:
@@ -335,7 +333,7 @@ class CheckExchange:
         body = bytearray()
         while len(body) < SEARCHED_BYTES_MAX and (line := (yield from self._read_line())):
             digits = line.partition(b";")[0].strip()
-            if not _CHUNK_SIZE.fullmatch(digits) or (size := int(digits, 16)) == 0:
+            if not _CHUNK_SIZE_RE.fullmatch(digits) or (size := int(digits, 16)) == 0:
                 break
             body += yield from self._read_bytes(min(size, SEARCHED_BYTES_MAX - len(body)))
             yield from self._read_line()  # the CRLF after the chunk
@@ -350,27 +348,27 @@ class CheckExchange:
         return data
 
     def _read_headers(self, headers: dict[bytes, bytes]) -> Generator[None, None, bytes]:
-        """Read the headers that `_HEADER` matches into ``headers``, by lower-case name.
+        """Read the headers that `_USED_HEADER_RE` matches into ``headers``, by lower-case name.
 
         The first of several with the same name wins. Truncated headers are tolerated. Returns the
         raw data of all headers.
         """
         buffer, search_start = self._buffer, 0
         while (
-            blank_line := _LINE_END.match(buffer) or _BLANK_LINE.search(buffer, search_start)
+            blank_line := _LINE_END_RE.match(buffer) or _BLANK_LINE_RE.search(buffer, search_start)
         ) is None and not self._has_ended:
             search_start = max(0, len(buffer) - len(b"\n\r"))
             yield
         if blank_line is None:
             self._is_truncated = True
-        end, after = blank_line.span() if blank_line else (buffer.rfind(b"\n") + 1, len(buffer))
-        for name, value in _HEADER.findall(b"\n" + buffer[:end]):
+        end, body_pos = blank_line.span() if blank_line else (buffer.rfind(b"\n") + 1, len(buffer))
+        for name, value in _USED_HEADER_RE.findall(b"\n" + buffer[:end]):
             if not headers.get(key := name.lower()):
                 is_folded = _LINE_FEED in value
                 line = b" ".join(map(bytes.strip, value.split(b"\n"))) if is_folded else value
                 headers[key] = line.strip()
-        head = bytes(buffer[:after])
-        del buffer[:after]
+        head = bytes(buffer[:body_pos])
+        del buffer[:body_pos]
         return head
 
     def _read_line(self, prefix: bytes = b"") -> Generator[None, None, bytes | None]:

@@ -36,17 +36,17 @@ class Cookie(NamedTuple):
 
 
 def store_cookies(
-    jar: tuple[Cookie, ...], lines: Iterable[str], host: str, target: str
+    jar: tuple[Cookie, ...], set_cookie_values: Iterable[str], host: str, target: str
 ) -> tuple[Cookie, ...]:
     """Return ``jar`` updated with the Set-Cookie values of the response from ``host``."""
     cookies = {cookie[:3]: cookie for cookie in jar}
-    for line in lines:
+    for line in set_cookie_values:
         pair, *attribute_texts = line.split(";")
-        name, equals, value = (part.strip(" \t") for part in pair.partition("="))
-        if not name or not equals or len(pair) > COOKIE_BYTES_MAX or _CONTROL_CHARS.search(pair):
+        name, separator, value = (part.strip(" \t") for part in pair.partition("="))
+        if not name or not separator or len(pair) > COOKIE_BYTES_MAX or _CONTROL_CHARS.search(pair):
             continue
-        parts = (attribute.partition("=") for attribute in attribute_texts)
-        attributes = {key.strip().lower(): text.strip() for key, _, text in parts}
+        attribute_parts = (attribute.partition("=") for attribute in attribute_texts)
+        attributes = {key.strip().lower(): text.strip() for key, _, text in attribute_parts}
         domain = attributes.get("domain", "").removeprefix(".").lower()
         if domain and not _is_within(host, domain):
             continue

@@ -54,7 +54,7 @@ from dnslb.sources.prober.checks.web.codec import (
 )
 from dnslb.sources.prober.checks.web.cookies import Cookie, cookie_header, store_cookies
 from dnslb.sources.prober.result import (
-    SUCCESS,
+    PASS_RESULT,
     CheckFailed,
     CheckResult,
     delayed_error_result,
@@ -126,7 +126,7 @@ def server_name(monitor: Monitor) -> str:
 
 
 def redirect_target(
-    monitor: Monitor, hop: RequestTarget, location: bytes, names: Collection[str]
+    monitor: Monitor, hop: RequestTarget, location: bytes, own_names: Collection[str]
 ) -> RequestTarget:
     """Resolve the Location header of the response to ``hop`` into the next request target.
 
@@ -135,16 +135,16 @@ def redirect_target(
     """
     text = location.decode("utf-8", "surrogateescape")
     try:
-        parts = urlsplit(text)
-        if not parts.scheme and not parts.netloc:
+        url_parts = urlsplit(text)
+        if not url_parts.scheme and not url_parts.netloc:
             return hop._replace(target=_target(urljoin(hop.target, text)), is_redirect=True)
-        scheme = parts.scheme or _scheme(hop.is_https)
-        host, port = _host(parts), parts.port
+        scheme = url_parts.scheme or _scheme(hop.is_https)
+        host, port = _host(url_parts), url_parts.port
     except ValueError as error:
         raise RedirectRefused(Reason("status", ": invalid Location header")) from error
     port = port or _DEFAULT_PORTS.get(scheme, 0)
     authority = _authority(scheme, host, port)
-    if scheme not in _DEFAULT_PORTS or not _is_own_host(host, monitor, names):
+    if scheme not in _DEFAULT_PORTS or not _is_own_host(host, monitor, own_names):
         advice = (
             ", which is not this endpoint; to accept redirects as healthy, set expect = [200, 399]"
         )
@@ -152,7 +152,7 @@ def redirect_target(
         raise RedirectRefused(Reason("external-redirect", advice, leads_to=destination))
     if (scheme, host, port) == _origin(monitor):
         port = monitor.port
-    target = _target(f"{parts.path}?{parts.query}" if parts.query else parts.path)
+    target = _target(f"{url_parts.path}?{url_parts.query}" if url_parts.query else url_parts.path)
     return RequestTarget(scheme == "https", host, port, authority, target, is_redirect=True)
 
 
@@ -193,11 +193,11 @@ def _split_authority(authority: str) -> tuple[str, int | None]:
     return host, int(port) if port.isdecimal() else None
 
 
-def _host(parts: SplitResult) -> str:
+def _host(url_parts: SplitResult) -> str:
     """Return the canonical host of a URL; raise ValueError if it has none."""
-    if not parts.hostname:
+    if not url_parts.hostname:
         raise ValueError("a URL without a host")
-    return _canonical_host(parts.hostname)
+    return _canonical_host(url_parts.hostname)
 
 
 def _canonical_host(host: str) -> str:
@@ -211,11 +211,11 @@ def _canonical_host(host: str) -> str:
         return host.lower()
 
 
-def _is_own_host(host: str, monitor: Monitor, names: Iterable[str]) -> bool:
+def _is_own_host(host: str, monitor: Monitor, own_names: Iterable[str]) -> bool:
     if host in (monitor.host, _canonical_host(server_name(monitor))):
         return True
     # A wildcard name matches all of its subdomains.
-    return any(host == name or (name[:2] == "*." and host.endswith(name[1:])) for name in names)
+    return any(host == name or (name[:2] == "*." and host.endswith(name[1:])) for name in own_names)
 
 
 def _target(text: str) -> str:
@@ -227,17 +227,17 @@ def _target(text: str) -> str:
 
 DAY_S = 86_400.0
 EXPIRING_S = 14 * DAY_S
-SOON_SHARE = 1 / 6
+WARN_SHARE = 1 / 6
 """A certificate counts as expiring soon only within this final fraction of its lifetime, so that
 short-lived certificates do not always count as expiring.
 """
 
 
 def _expires_soon(valid_from_wall: float, expires_wall: float) -> bool:
-    return expires_wall - wall_s() < min(EXPIRING_S, SOON_SHARE * (expires_wall - valid_from_wall))
+    return expires_wall - wall_s() < min(EXPIRING_S, WARN_SHARE * (expires_wall - valid_from_wall))
 
 
-def _ca_of(monitor: Monitor) -> str | None:
+def _ca_pem_of(monitor: Monitor) -> str | None:
     return None if monitor.http is None or monitor.http.ca is None else monitor.http.ca.value
 
 
@@ -258,7 +258,7 @@ class TrustStore:
         self._agent_certificate = agent_certificate
         self._mtls_contexts: dict[tuple[str | None, ClientCertificate], ReloadingContext] = {}
         self._files = files or TlsFiles()
-        self._context: ssl.SSLContext | CheckResult | None = None
+        self._default_context: ssl.SSLContext | CheckResult | None = None
         self._contexts_by_ca: dict[str, ssl.SSLContext | CheckResult] = {}
         self.expiries: dict[Monitor, float] = {}
         self.expiring_clients: dict[Monitor, ClientIdentity] = {}
@@ -266,22 +266,22 @@ class TrustStore:
         self._load_lock = trio.Lock()
 
     @property
-    def is_prepared(self) -> bool:
+    def has_read_cas(self) -> bool:
         """Whether the CA certificates have been read, successfully or not."""
-        return self._context is not None
+        return self._default_context is not None
 
     async def ensure_loaded(self) -> None:
         """Load the CA certificates, unless that has already succeeded."""
-        if not isinstance(self._context, ssl.SSLContext):
+        if not isinstance(self._default_context, ssl.SSLContext):
             async with self._load_lock:
-                if not isinstance(self._context, ssl.SSLContext):
-                    self._context = await trio.to_thread.run_sync(self._build_context)
+                if not isinstance(self._default_context, ssl.SSLContext):
+                    self._default_context = await trio.to_thread.run_sync(self._build_context)
 
-    async def prepare(self) -> None:
+    async def reload_cas(self) -> None:
         """Load or reload the CA certificates, in a thread because it takes about 20 ms."""
         self._contexts_by_ca.clear()
         self._mtls_contexts.clear()
-        self._context = await trio.to_thread.run_sync(self._build_context)
+        self._default_context = await trio.to_thread.run_sync(self._build_context)
 
     def context(self, ca_pem: str | None = None) -> ssl.SSLContext:
         """Return the default TLS context, or the one that trusts ``ca_pem``.
@@ -292,8 +292,8 @@ class TrustStore:
             context = self._contexts_by_ca.get(ca_pem)
             if context is None:
                 context = self._contexts_by_ca[ca_pem] = self._build_context(ca_pem)
-        elif (context := self._context) is None:
-            context = self._context = self._build_context()
+        elif (context := self._default_context) is None:
+            context = self._default_context = self._build_context()
         if isinstance(context, CheckResult):
             raise CheckFailed(context)
         return context
@@ -303,19 +303,19 @@ class TrustStore:
 
         A renewed client certificate is used as soon as its files change. Raises `CheckFailed`.
         """
-        ca = _ca_of(monitor)
-        context = self.context(ca)
+        ca_pem = _ca_pem_of(monitor)
+        context = self.context(ca_pem)
         if (certificate := monitor.client_certificate) is None:
             return context
         if certificate == AGENT_CERTIFICATE and (certificate := self._agent_certificate) is None:
             raise CheckFailed(_NO_AGENT_CERTIFICATE)
-        if (mtls_context := self._mtls_contexts.get((ca, certificate))) is None:
+        if (mtls_context := self._mtls_contexts.get((ca_pem, certificate))) is None:
             files = TlsFiles(self._files.ca, *map(Path, certificate))
             try:
-                mtls_context = ReloadingContext(files, partial(self._build_mtls_context, ca))
+                mtls_context = ReloadingContext(files, partial(self._build_mtls_context, ca_pem))
             except ConfigError as error:
                 raise CheckFailed(not_checked(str(error))) from error
-            self._mtls_contexts[ca, certificate] = mtls_context
+            self._mtls_contexts[ca_pem, certificate] = mtls_context
         identity = self._identities[context := mtls_context.context()]
         if _expires_soon(identity.valid_from_wall, identity.expires_wall):
             self.expiring_clients[monitor] = identity
@@ -329,20 +329,20 @@ class TrustStore:
 
     async def http2_context(self, monitor: Monitor) -> ssl.SSLContext:
         """Return a context with a monitor's CA that offers only HTTP/2. Raises `CheckFailed`."""
-        context = await trio.to_thread.run_sync(self._build_context, _ca_of(monitor))
+        context = await trio.to_thread.run_sync(self._build_context, _ca_pem_of(monitor))
         if isinstance(context, CheckResult):
             raise CheckFailed(context)
         context.set_alpn_protocols(["h2"])
         return context
 
-    def retain(self, monitors: Container[Monitor]) -> None:
+    def retain_expiries(self, monitors: Container[Monitor]) -> None:
         """Forget the certificate expiry times of all monitors except the given ones."""
         self.expiries = {m: expiry for m, expiry in self.expiries.items() if m in monitors}
         self.expiring_clients = {
             m: identity for m, identity in self.expiring_clients.items() if m in monitors
         }
 
-    def note_certificate(self, monitor: Monitor, certificate: Mapping[str, Any]) -> None:
+    def record_certificate_expiry(self, monitor: Monitor, certificate: Mapping[str, Any]) -> None:
         """Record whether a verified certificate, as returned by ``getpeercert()``, expires soon."""
         valid_from, expiry = (
             ssl.cert_time_to_seconds(certificate[key]) for key in ("notBefore", "notAfter")
@@ -495,9 +495,9 @@ class HttpSuccess(CheckResult):
         return self.response.origin_sign
 
 
-def _success(response: CheckResponse) -> HttpSuccess:
+def _success_result(response: CheckResponse) -> HttpSuccess:
     # Create the tuple directly, because calling the `HttpSuccess` constructor takes twice as long.
-    success = tuple.__new__(HttpSuccess, SUCCESS)
+    success = tuple.__new__(HttpSuccess, PASS_RESULT)
     success.status, success.response = response.status, response
     return success
 
@@ -517,7 +517,7 @@ def evaluate_response(
     if response.is_expected:
         text = "" if monitor.http is None else monitor.http.text
         if text.encode() in response.body:
-            return _success(response)
+            return _success_result(response)
         return _with_redirect(hop, _missing_text_result(text))
     if response.status == SWITCHING_PROTOCOLS:
         # Checks never request a protocol upgrade, so status 101 is not a valid response.
@@ -535,10 +535,10 @@ def evaluate_response(
         return _with_redirect(hop, _status_failure(response.status))
     try:
         target = redirect_target(monitor, hop, response.location, names)
-        lines = (value for name, value in response.header_lines if name == "set-cookie")
+        set_cookie_values = (value for name, value in response.header_lines if name == "set-cookie")
         return target._replace(
             method=_redirect_method(monitor, hop, response.status),
-            cookies=store_cookies(hop.cookies, lines, _cookie_host(hop), hop.target),
+            cookies=store_cookies(hop.cookies, set_cookie_values, _cookie_host(hop), hop.target),
         )
     except RedirectRefused as refusal:
         return _with_redirect(
@@ -552,15 +552,15 @@ def _missing_text_result(text: str) -> CheckResult:
 
 def is_body_mismatch(monitor: Monitor, reason: Reason) -> bool:
     """Return whether a check failed because the response does not match its ``body``."""
-    lacks_text = _missing_text_result("" if monitor.http is None else monitor.http.text).reason
-    return reason.kind == "no-match" or reason._replace(redirected_to="") == lacks_text
+    mismatch_reason = _missing_text_result("" if monitor.http is None else monitor.http.text).reason
+    return reason.kind == "no-match" or reason._replace(redirected_to="") == mismatch_reason
 
 
 def _cookie_host(hop: RequestTarget) -> str:
     return _canonical_host(_split_authority(hop.authority)[0])
 
 
-def _cookies_for(hop: RequestTarget) -> str:
+def _cookie_header_for(hop: RequestTarget) -> str:
     if not hop.cookies:
         return ""
     return cookie_header(hop.cookies, _cookie_host(hop), hop.target, is_https=hop.is_https)
@@ -598,7 +598,7 @@ async def send_request(
     monitor: Monitor, hop: RequestTarget, trust_store: TrustStore, services: CheckServices | None
 ) -> CheckResponse:
     """Send one HTTP request and return its response. Raises `CheckFailed`."""
-    if hop.is_https and not trust_store.is_prepared:
+    if hop.is_https and not trust_store.has_read_cas:
         await trust_store.ensure_loaded()
     # Get the TLS context first: without CA certificates the check is inconclusive anyway.
     context = trust_store.context_for(monitor) if hop.is_https else None
@@ -614,7 +614,7 @@ async def send_request(
         raise CheckFailed(identity.classify_hang_up(failure.result)) from failure
     if response.is_expected or response.status not in _REJECTION_STATUSES:
         identity.is_accepted = True
-    elif (fault := identity.fault) is not None:
+    elif (fault := identity.validity_error) is not None:
         raise CheckFailed(fault)
     return response
 
@@ -636,15 +636,15 @@ async def _send_request(
         stream: _Stream = tcp_stream
         if context is not None:
             tls_stream = stream = await handshake(hop, tcp_stream, context, services, monitor)
-            trust_store.note_certificate(monitor, tls_stream.getpeercert())
+            trust_store.record_certificate_expiry(monitor, tls_stream.getpeercert())
         exchange = CheckExchange(
             hop.target,
             hop.authority,
             monitor,
             keep_alive,
-            is_open=monitor.protocol == "https" and not hop.is_https,
+            omit_headers=monitor.protocol == "https" and not hop.is_https,
             method=hop.method,
-            cookies=_cookies_for(hop),
+            cookies=_cookie_header_for(hop),
         )
         await stream.send_all(exchange.request)
         while (response := exchange.receive(await _receive(stream, exchange))) is None:
@@ -671,7 +671,7 @@ async def _receive(stream: _Stream, exchange: CheckExchange) -> bytes | bytearra
     try:
         return await stream.receive_some(CHUNK_BYTES)
     except trio.BrokenResourceError:
-        if not exchange.has_begun:
+        if not exchange.has_response_data:
             raise
         # Treat a reset as EOF: a server sends one if it closes without reading the whole request.
         return b""
@@ -728,23 +728,23 @@ async def handshake(
         await services.wait_for_server(hop.port)
     stream = _TlsTransport(tcp_stream, services)
     try:
-        tls = trio.SSLStream(stream, context, server_hostname=hop.host, https_compatible=True)
+        tls_conn = trio.SSLStream(stream, context, server_hostname=hop.host, https_compatible=True)
     except (ValueError, UnicodeError) as error:
         text = f"{hop.host!r} is not a valid TLS server name"
         raise CheckFailed(not_checked(text)) from error
     try:
-        await tls.do_handshake()
+        await tls_conn.do_handshake()
     except trio.BrokenResourceError as error:
         has_no_issuer = getattr(error.__cause__, "verify_code", None) == _NO_LOCAL_ISSUER
         has_ca = monitor.http is not None and monitor.http.ca is not None
-        chain = _unverified_chain(tls)
+        chain = _unverified_chain(tls_conn)
         if has_no_issuer and _lacks_intermediate(chain, has_ca=has_ca):
             raise CheckFailed(_NO_INTERMEDIATE) from error
         if not chain:  # A server sends its own certificate before it asks for the client's.
             raise FailedBeforeCertificate(result_of_broken_stream(error, monitor)) from error
         raise
     stream.stop_throttling()
-    return tls
+    return tls_conn
 
 
 def _unverified_chain(stream: trio.SSLStream[Any]) -> list[Any]:

@@ -38,7 +38,7 @@ class RegexSearcher:
 
         Raises `CheckFailed` if the worker process cannot be started.
         """
-        message = expression.encode(errors="surrogatepass")
+        pattern = expression.encode(errors="surrogatepass")
         async with self._lock:
             process = self._process
             if process is None or process.returncode is not None:
@@ -47,7 +47,7 @@ class RegexSearcher:
             assert process.stdout is not None
             reply = b""
             try:
-                await process.stdin.send_all(HEADER.pack(len(message), len(text)) + message + text)
+                await process.stdin.send_all(HEADER.pack(len(pattern), len(text)) + pattern + text)
                 reply = bytes(await process.stdout.receive_some(1))
             except _CLOSED_ERRORS:
                 pass  # the worker was killed during the search

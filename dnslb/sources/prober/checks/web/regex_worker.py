@@ -20,16 +20,16 @@ The reply is one byte.
 
 
 def serve() -> None:
-    source, sink = sys.stdin.buffer, sys.stdout.buffer
-    while len(sizes := source.read(HEADER.size)) == HEADER.size:
+    stdin, stdout = sys.stdin.buffer, sys.stdout.buffer
+    while len(header_bytes := stdin.read(HEADER.size)) == HEADER.size:
         expression, text = (
-            source.read(size).decode(errors="replace") for size in HEADER.unpack(sizes)
+            stdin.read(size).decode(errors="replace") for size in HEADER.unpack(header_bytes)
         )
         signal.setitimer(signal.ITIMER_PROF, CPU_S_MAX)
         has_match = re.search(expression, text) is not None
         signal.setitimer(signal.ITIMER_PROF, 0)
-        sink.write(bytes([has_match]))
-        sink.flush()
+        stdout.write(bytes([has_match]))
+        stdout.flush()
 
 
 if __name__ == "__main__":

@@ -10,7 +10,7 @@ import pytest
 import trio
 import trustme
 
-from dnslb.model.balancers.auto_checks import PAGE
+from dnslb.model.balancers.auto_checks import OK_RANGES
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import Monitor
@@ -219,7 +219,7 @@ def test_excerpt_of_unclosed_markup_takes_linear_time(unclosed_markup: bytes) ->
     assert excerpt_of(b"down " + unclosed_markup * 1_000_000).startswith("down")
 
 
-@pytest.mark.parametrize("expect", [(200, 299), PAGE], ids=["explicit", "auto-detected"])
+@pytest.mark.parametrize("expect", [(200, 299), OK_RANGES], ids=["explicit", "auto-detected"])
 @pytest.mark.parametrize("body", ["ready", "regex:ready"])
 async def test_body_mismatch_shows_the_response_after_a_redirect(
     expect: tuple[int, ...], body: str

@@ -26,7 +26,7 @@ from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.service_base import ServerStates, server_key
 from dnslb.sources.prober.checks.services import mysql
 from dnslb.sources.prober.checks.web.http import TrustStore
-from dnslb.sources.prober.result import REFUSED, SUCCESS, CheckResult
+from dnslb.sources.prober.result import PASS_RESULT, REFUSED, CheckResult
 from tests.patience import WAIT_TIMEOUT_S
 from tests.sources.prober import endpoints, http_check_paths
 from tests.sources.prober.checks.services.scripted_servers import (
@@ -50,7 +50,7 @@ async def check(
     service: Service, port: int, states: ServerStates, timeout_s: float = TIMEOUT_S
 ) -> CheckResult:
     monitor = Monitor("tcp", HOST, port, service=service, timeout_s=timeout_s)
-    return await check_once(monitor, CheckContext(TrustStore(), servers=states))
+    return await check_once(monitor, CheckContext(TrustStore(), server_states=states))
 
 
 def mark_protocol_seen(states: ServerStates, service: Service, port: int) -> None:
@@ -62,7 +62,7 @@ async def test_prober_repeats_the_recorded_exchange_and_closes_with_fin(service:
     script = Script(*RECORDED_EXCHANGES[service])
     async with endpoints.run_endpoint(script) as port:
         monitor = Monitor("tcp", HOST, port, service=service, timeout_s=TIMEOUT_S)
-        assert await http_check_paths.check_without_task(monitor) == SUCCESS
+        assert await http_check_paths.check_without_task(monitor) == PASS_RESULT
         with trio.fail_after(WAIT_TIMEOUT_S):
             await script.saw_fin.wait()
     assert script.received_bytes == b"".join(RECORDED_EXCHANGES[service][::2])
@@ -168,7 +168,7 @@ async def test_unfinished_smtp_greeting_passes_without_a_command(states: ServerS
         mark_protocol_seen(states, "smtp", port)
         with trio.fail_after(WAIT_TIMEOUT_S):
             # A loaded machine may miss the short timeout.
-            while await check("smtp", port, states, 0.3) != SUCCESS:
+            while await check("smtp", port, states, 0.3) != PASS_RESULT:
                 pass
             await script.saw_fin.wait()
     assert script.received_bytes == b""
@@ -181,7 +181,7 @@ async def test_late_greeting_passes_within_the_greeting_time(states: ServerState
 
     async with endpoints.run_endpoint(serve) as port:
         monitor = Monitor("tcp", HOST, port, service="smtp", timeout_s=0.01, greeting_s=TIMEOUT_S)
-        assert await check_once(monitor, CheckContext(TrustStore())) == SUCCESS
+        assert await check_once(monitor, CheckContext(TrustStore())) == PASS_RESULT
 
 
 @pytest.mark.parametrize("service", ["redis", "mysql"])
@@ -201,7 +201,7 @@ async def test_silence_fails_only_after_a_completed_exchange(states: ServerState
     async with endpoints.run_endpoint(script) as port:
         assert (await check("redis", port, states, 1.0)).reason.kind == "connect-only"
         script.messages = RECORDED_EXCHANGES["redis"]
-        assert await check("redis", port, states) == SUCCESS
+        assert await check("redis", port, states) == PASS_RESULT
         script.messages = ()
         assert (await check("redis", port, states, 0.05)).reason.kind == "timeout"
 
@@ -274,9 +274,9 @@ async def test_refused_mysql_login_is_not_repeated_until_its_time(states: Server
         assert script.connection_count == 1
         states.state_for(
             Monitor("tcp", HOST, port, service="mysql")
-        ).refused_at -= mysql.REFUSED_RETRY_S
+        ).login_refused_mono -= mysql.REFUSED_RETRY_S
         script.messages = RECORDED_EXCHANGES["mysql"]
-        assert await check("mysql", port, states) == SUCCESS
+        assert await check("mysql", port, states) == PASS_RESULT
 
 
 async def test_mysql_checks_share_one_connection_while_the_server_hangs(
@@ -293,7 +293,7 @@ async def test_mysql_checks_share_one_connection_while_the_server_hangs(
         for _ in range(3):
             assert (await check("mysql", port, states, 0.2)).reason.kind == "timeout"
         resumed.set()
-        assert await check("mysql", port, states) == SUCCESS
+        assert await check("mysql", port, states) == PASS_RESULT
     assert script.connection_count == 1
 
 
@@ -407,7 +407,7 @@ async def test_tls_check_reaches_the_service_behind_a_proxy_and_says_goodbye(
         await stream.send_all(b"")  # completes the handshake
 
     async with endpoints.run_endpoint(serve, certificate) as port:
-        assert await run(port) == SUCCESS
+        assert await run(port) == PASS_RESULT
         with trio.fail_after(WAIT_TIMEOUT_S):
             await script.saw_fin.wait()
     assert script.received_bytes == messages[0] + messages[2]
@@ -419,7 +419,7 @@ async def test_half_close_passes_only_if_the_server_reacts() -> None:
     script = Script()
     async with endpoints.run_endpoint(script) as port:
         monitor = Monitor("tcp", HOST, port, send=END_OF_INPUT, timeout_s=TIMEOUT_S)
-        assert await http_check_paths.check_without_task(monitor) == SUCCESS
+        assert await http_check_paths.check_without_task(monitor) == PASS_RESULT
     assert (script.received_bytes, script.saw_fin.is_set()) == (b"", True)
     with endpoints.listening_port() as port:
         monitor = Monitor("tcp", HOST, port, send=END_OF_INPUT, timeout_s=0.05)

@@ -127,7 +127,7 @@ async def test_certificate_that_expires_soon_is_recorded(
     )
     assert (await run_check(trust, certificate)).healthy
     assert list(trust.expiries.values()) == [int(not_after.timestamp())] * is_soon
-    trust.retain(())
+    trust.retain_expiries(())
     assert not trust.expiries
 
 
@@ -184,11 +184,11 @@ def test_empty_system_trust_store_yields_unknown(
 async def test_prepare_reloads_ca_files(tmp_path: Path) -> None:
     path = tmp_path / "ca.pem"
     trust = TrustStore(TlsFiles(ca=path))
-    await trust.prepare()
+    await trust.reload_cas()
     with pytest.raises(CheckFailed):
         trust.context()
     AUTHORITY.cert_pem.write_to_path(path)
     with pytest.raises(CheckFailed):
         trust.context()
-    await trust.prepare()
+    await trust.reload_cas()
     assert trust.context().cert_store_stats()["x509_ca"] == 1
