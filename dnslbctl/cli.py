@@ -275,10 +275,7 @@ COMMANDS = (
     CommandSpec("config", "convert a YAML configuration to TOML", "convert F", is_freeform=True),
     CommandSpec("pki", "create a CA and issue certificates", "init|issue", is_freeform=True),
     CommandSpec(
-        "completion",
-        "print a shell completion script",
-        "bash|zsh|fish",
-        completion="shells",
+        "completion", "print a shell completion script", "bash|zsh|fish", completion="shells"
     ),
 )
 

@@ -14,13 +14,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, BinaryIO
 
 from dnslb.api.codec import BODY_BYTES_MAX, Malformed, decode, encode
-from dnslb.api.version import (
-    MISSING_HEADER,
-    PREFIX,
-    STALE_HEADER,
-    TIME_HEADER,
-    VERSION_HEADER,
-)
+from dnslb.api.version import MISSING_HEADER, PREFIX, STALE_HEADER, TIME_HEADER, VERSION_HEADER
 from dnslbctl.errors import (
     Ambiguous as Ambiguous,
     Broken as Broken,

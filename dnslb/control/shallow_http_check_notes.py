@@ -4,11 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from dnslb.advice.response_origin import (
-    PassingCheck,
-    checks_not_reaching_app,
-    summarize_origins,
-)
+from dnslb.advice.response_origin import PassingCheck, checks_not_reaching_app, summarize_origins
 from dnslb.model.balancers.auto_checks import is_options_check
 from dnslb.model.checks.monitor import HTTP_PROTOCOLS
 from dnslb.model.views.status import LoadBalancerView, Status

@@ -24,11 +24,7 @@ from dnslb.config.config import Config, HealthdConfig, RaftConfig
 from dnslb.daemon.instance import Instance
 from dnslb.daemon.reload import Reloader, supervisor_status
 from dnslb.errors import DnslbError, LocalError, leaf_exceptions
-from dnslb.net.system.fd_limit_and_malloc import (
-    configure_malloc,
-    raise_descriptor_limit,
-    trim_heap,
-)
+from dnslb.net.system.fd_limit_and_malloc import configure_malloc, raise_descriptor_limit, trim_heap
 from dnslb.net.system.file_io_timeouts import BackgroundCall
 from dnslb.net.system.log_queue import drain_stderr
 from dnslb.net.system.sdnotify import SystemdNotifier

@@ -145,10 +145,7 @@ def describe_empty_period(status: messages.Status) -> str:
 
 
 def propagation_lines(
-    changes: Sequence[messages.Change],
-    zones: Sequence[messages.Zone],
-    now: str,
-    terminal: Terminal,
+    changes: Sequence[messages.Change], zones: Sequence[messages.Zone], now: str, terminal: Terminal
 ) -> list[str]:
     """Explain why applied changes are not published yet, in lines for below the table.
 

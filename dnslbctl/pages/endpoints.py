@@ -238,10 +238,7 @@ def endpoint_lines(
             (sanitize(name), "bold"),
             (f" of {sanitize(lb)}  ", ""),
             (f"{context.symbol(mark)} {row.state}", tone),
-            (
-                f" for {context.age_of(row.since)}{treatment_note}, {dns_state}",
-                "",
-            ),
+            (f" for {context.age_of(row.since)}{treatment_note}, {dns_state}", ""),
         ],
         [(sanitize(row.reason), ""), (f"  {sanitize(row.endpoint)}", "dim")],
     ]

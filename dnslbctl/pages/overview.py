@@ -184,9 +184,6 @@ def _overrides_line(overrides: Sequence[messages.StandingOrder], context: Render
     expires_in = time_left(from_time(next_to_expire["expires_at"] or "") - context.now_s)
     return [
         *spans,
-        (
-            f"; {next_to_expire['kind']} of {target} expires",
-            "",
-        ),
+        (f"; {next_to_expire['kind']} of {target} expires", ""),
         (f" in {expires_in}", "bold"),
     ]

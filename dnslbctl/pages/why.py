@@ -234,9 +234,7 @@ def _dns_presence_label(endpoint: messages.Endpoint, served_ips: list[str] | Non
 
 
 def _healthy_rows(
-    endpoints: Sequence[messages.Endpoint],
-    report: messages.Why,
-    terminal: Terminal,
+    endpoints: Sequence[messages.Endpoint], report: messages.Why, terminal: Terminal
 ) -> Iterator[Sequence[Cell]]:
     """Yield one compact table row for each endpoint that needs no attention."""
     now, served_values, get_name = report["at"], report.get("answered"), namer(report["endpoints"])

@@ -5,11 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 _BARS = "▁▂▃▄▅▆▇█"
-_SHARE_BY_LEVEL = {
-    "0": 0.0,
-    **{str(level): (level - 0.5) / 8 for level in range(1, 9)},
-    "9": 1.0,
-}
+_SHARE_BY_LEVEL = {"0": 0.0, **{str(level): (level - 0.5) / 8 for level in range(1, 9)}, "9": 1.0}
 _BAR_THRESHOLDS_S = (0.5, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0)
 """The durations at which each higher bar starts; a fixed scale keeps sparklines comparable."""
 

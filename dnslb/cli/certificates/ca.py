@@ -306,9 +306,7 @@ def _refuse_to_overwrite(files: CertificateFiles, advice: str) -> None:
 
 def _to_pem(certificate: x509.Certificate, key: PrivateKey, expires_at: datetime) -> PemKeyPair:
     key_bytes = key.private_bytes(
-        serialization.Encoding.PEM,
-        serialization.PrivateFormat.PKCS8,
-        serialization.NoEncryption(),
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )
     cert_bytes = certificate.public_bytes(serialization.Encoding.PEM)
     return PemKeyPair(cert_bytes, key_bytes, expires_at)

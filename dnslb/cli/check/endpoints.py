@@ -16,11 +16,7 @@ from dnslb.advice.check_failures import (
     describe_detection_failure,
     detection_failure_advice,
 )
-from dnslb.advice.response_origin import (
-    PassingCheck,
-    checks_not_reaching_app,
-    summarize_origins,
-)
+from dnslb.advice.response_origin import PassingCheck, checks_not_reaching_app, summarize_origins
 from dnslb.cli.check.http_diagnosis import accepted_response, diagnose, passing_check
 from dnslb.cli.check.shallow_check_warnings import find_check_warnings
 from dnslb.model.balancers.auto_checks import (

@@ -25,11 +25,7 @@ from dnslb.cli.init.probes.application_report import (
 from dnslb.cli.init.probes.service_check_presets import UDP_ADVICE
 from dnslb.cli.init.probes.web_probe import WebProbeResult
 from dnslb.cli.init.survey import SurveyedName
-from dnslb.model.balancers.auto_checks import (
-    AutoCheck,
-    DetectionResult,
-    template_endpoint,
-)
+from dnslb.model.balancers.auto_checks import AutoCheck, DetectionResult, template_endpoint
 from dnslb.model.sanitize_text import to_printable
 
 NAMES_SHOWN_MAX = 10

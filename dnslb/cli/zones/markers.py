@@ -132,11 +132,7 @@ def read_configured_markers(config: Config) -> ZoneMarkers:
 
 
 async def collect_markers(
-    config: Config,
-    names: Sequence[str],
-    markers: ZoneMarkers,
-    bundle: ProviderBundle,
-    clock: Clock,
+    config: Config, names: Sequence[str], markers: ZoneMarkers, bundle: ProviderBundle, clock: Clock
 ) -> None:
     """Add the markers of the zones that contain ``names`` to ``markers``.
 

@@ -461,10 +461,7 @@ def _print_plan_json(status: Status, refusals: list[ProviderFinding]) -> int:
 
 
 def _print_json(
-    changes: list[Change],
-    unread_names: list[str],
-    problems: Sequence[_Problem],
-    notes: list[str],
+    changes: list[Change], unread_names: list[str], problems: Sequence[_Problem], notes: list[str]
 ) -> int:
     """Print the plan as a JSON object, and return the same exit code as the text output would."""
     output = {

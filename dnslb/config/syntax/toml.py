@@ -8,12 +8,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cached_property
 
-from dnslb.config.syntax.errors import (
-    KeyPath,
-    Problem,
-    format_key_path,
-    lookalike_hint,
-)
+from dnslb.config.syntax.errors import KeyPath, Problem, format_key_path, lookalike_hint
 from dnslb.config.syntax.text_file import read_text_file
 
 FILE_BYTES_MAX = 4 * 1024 * 1024

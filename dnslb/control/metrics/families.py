@@ -693,9 +693,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
         _is_lease_held,
     ),
     _gauge(
-        "dnslb_lease_remaining_seconds",
-        "How long the lease is still valid.",
-        _lease_remaining_s,
+        "dnslb_lease_remaining_seconds", "How long the lease is still valid.", _lease_remaining_s
     ),
     _gauge(
         "dnslb_term",

@@ -27,11 +27,7 @@ from dnslb.daemon.endpoints.name_discovery import NameDiscovery
 from dnslb.daemon.endpoints.target_file import FIX_ADVICE, TargetFile, read_endpoints
 from dnslb.errors import DnslbError
 from dnslb.model.balancers.loadbalancer import PRIORITY_MAX, LoadBalancer, address_limit
-from dnslb.model.balancers.merge_discovered_endpoints import (
-    DiscoveredTargets,
-    ListedTarget,
-    Target,
-)
+from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, ListedTarget, Target
 from dnslb.model.state.decision_settings import Settings
 from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import RecordTracker, Resolver, SrvRecord

@@ -7,10 +7,7 @@ from collections.abc import Iterator
 from dnslb.control.metrics.families import Counters
 from dnslb.decide.events_and_actions import Event, LoopStalled, PublicationChecked, WriteEnded
 from dnslb.model.dns.records import WriteReceipt
-from dnslb.model.views.status import (
-    ChangeView,
-    Status,
-)
+from dnslb.model.views.status import ChangeView, Status
 
 
 class MetricsObserver:

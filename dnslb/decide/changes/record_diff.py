@@ -173,10 +173,7 @@ def is_adoptable(
 
 
 def diff_load_balancer(
-    balancer: Balancer,
-    zone: ZoneState,
-    owned_rrsets: Mapping[RRsetKey, OwnedRRset],
-    ttl_min: int,
+    balancer: Balancer, zone: ZoneState, owned_rrsets: Mapping[RRsetKey, OwnedRRset], ttl_min: int
 ) -> tuple[list[RRsetDifference], list[RRsetKey]]:
     """Return a load balancer's RRsets that differ from the desired state, and those that match."""
     policy = balancer.lb.policy

@@ -649,12 +649,7 @@ class StoreClient:
         return bool(self._pending_commands)
 
     def propose_command(
-        self,
-        ticket: int,
-        command: Command,
-        accepted: AcceptedCommand,
-        flaps: FlapHistory,
-        now: Now,
+        self, ticket: int, command: Command, accepted: AcceptedCommand, flaps: FlapHistory, now: Now
     ) -> Commit:
         """Return the commit that makes a command durable; the command has no effect until then.
 

@@ -12,12 +12,7 @@ from dnslb.decide.writes.listeners import WriteListener
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.current_time import Now
-from dnslb.model.dns.records import (
-    ExpectedRRset,
-    OldTtl,
-    RRsetKey,
-    VerificationReport,
-)
+from dnslb.model.dns.records import ExpectedRRset, OldTtl, RRsetKey, VerificationReport
 from dnslb.model.state.decision_settings import Settings
 
 _STUCK_S_MAX, _UNVERIFIED_S_MAX = 5.0, 20.0

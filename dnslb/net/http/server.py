@@ -8,11 +8,7 @@ outlasts the grace period.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import (
-    Callable,
-    Hashable,
-    Sequence,
-)
+from collections.abc import Callable, Hashable, Sequence
 
 import trio
 

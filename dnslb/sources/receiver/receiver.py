@@ -299,10 +299,7 @@ class HealthdReceiver:
         self._deliver: DeliverReport | None = None
         self._nursery: trio.Nursery | None = None
         self._server = HttpServer(
-            self._handle,
-            limits=limits,
-            on_error=self._on_error,
-            on_refused=self._on_refused,
+            self._handle, limits=limits, on_error=self._on_error, on_refused=self._on_refused
         )
 
     @property

@@ -188,10 +188,7 @@ def _condition_banner(formatter: RowFormatter, disconnection: Disconnection | No
             "warn",
         )
     if status["leader"] is None:
-        return (
-            "NO LEADER: DNS is not being updated, and commands are refused.",
-            "bad",
-        )
+        return ("NO LEADER: DNS is not being updated, and commands are refused.", "bad")
     if status["pauses"]:
         pause = status["pauses"][0]
         scope = sanitize(pause["scope"]) or "ALL DNS UPDATES"

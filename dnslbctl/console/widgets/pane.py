@@ -74,11 +74,7 @@ class Pane(Vertical):
             self.border_subtitle = Content(subtitle)
 
     def refresh(
-        self,
-        *regions: Region,
-        repaint: bool = True,
-        layout: bool = False,
-        recompose: bool = False,
+        self, *regions: Region, repaint: bool = True, layout: bool = False, recompose: bool = False
     ) -> Self:
         """Repaint only the border; the children repaint themselves."""
         width, height = self.outer_size

@@ -46,12 +46,10 @@ _ACTION_WORD_PATTERN = re.compile(
     re.IGNORECASE,
 )
 _API_SEGMENT_PATTERN = re.compile(
-    r"/_?(api|v[0-9]+|rest|graphql|rpc|backend|server|apps?|auth)\b",
-    re.IGNORECASE,
+    r"/_?(api|v[0-9]+|rest|graphql|rpc|backend|server|apps?|auth)\b", re.IGNORECASE
 )
 _ASSET_DIRECTORY_PATTERN = re.compile(
-    r"/_?(assets|static|css|js|img|images|fonts|icons|media|dist)/",
-    re.IGNORECASE,
+    r"/_?(assets|static|css|js|img|images|fonts|icons|media|dist)/", re.IGNORECASE
 )
 
 

@@ -19,8 +19,7 @@ FILES_MAX = 500
 FILE_BYTES_MAX = 1024 * 1024
 _COMMENT_PATTERN = re.compile(r"(?:^|(?<=\s))#.*", re.MULTILINE)
 _INCLUDE_PATTERN = re.compile(
-    r"""\b(?:include|includeoptional|import)[ \t]+["']?([^\s;"']+)["']?""",
-    re.IGNORECASE,
+    r"""\b(?:include|includeoptional|import)[ \t]+["']?([^\s;"']+)["']?""", re.IGNORECASE
 )
 _NGINX_TOKEN_PATTERN = re.compile(r""""[^"]*"|'[^']*'|[{};]|[^\s{};]+""")
 _URL_PATH = re.compile(r"\A(\w+://(?!unix:)[^/$]+).*")

@@ -175,10 +175,7 @@ class ObjectWatch(Generic[V]):
             if not page.metadata.next_page:
                 if self.objects is None and (source := self.effective_source).context:
                     log.info(
-                        "%s uses the context %r of %s",
-                        self._url,
-                        source.context,
-                        source.kubeconfig,
+                        "%s uses the context %r of %s", self._url, source.context, source.kubeconfig
                     )
                 if objects != self.objects:
                     self.objects = objects

@@ -42,10 +42,7 @@ _TYPE_CONFLICT_TEXTS = {
     ),
     "unusual-cname": (_IS_CNAME, _REPLACE_CNAME_ADVICE),
     "apex": ("is the apex of its zone, where a CNAME is not allowed", APEX_ADVICE),
-    "addresses": (
-        "is configured as a CNAME but has address records",
-        _REPLACE_ADDRESSES_ADVICE,
-    ),
+    "addresses": ("is configured as a CNAME but has address records", _REPLACE_ADDRESSES_ADVICE),
     "alias": (
         "is a provider-specific alias for {}, not a plain CNAME record",
         "replace the alias with a plain CNAME, or remove the name from dnslb",

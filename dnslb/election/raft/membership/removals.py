@@ -25,10 +25,7 @@ class RemovalNotices:
     """
 
     def __init__(
-        self,
-        node: RaftNode,
-        record_event: EventRecorder,
-        send: Callable[[str, PeerMessage], None],
+        self, node: RaftNode, record_event: EventRecorder, send: Callable[[str, PeerMessage], None]
     ) -> None:
         self._node = node
         self._record_event = record_event

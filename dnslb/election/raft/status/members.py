@@ -8,9 +8,7 @@ from dataclasses import dataclass, field
 from dnslb.election.raft.consensus.log import RaftServer
 from dnslb.election.raft.membership.admin import MembershipChanges
 from dnslb.election.raft.membership.removals import RemovalNotices
-from dnslb.election.raft.network.peer_messages import (
-    SoftwareInfoMessage,
-)
+from dnslb.election.raft.network.peer_messages import SoftwareInfoMessage
 from dnslb.election.raft.node import RaftNode
 from dnslb.election.raft.status.connectivity import PeerLiveness
 from dnslb.model.election.cluster import ClusterView, MemberView, Role, Suffrage
