@@ -53,7 +53,7 @@ MUTATIONS = {
     "an incident resolves at once": Mutation(f"{_NOTIFY}.incidents.RESOLVE_S", 1, '" resolved'),
     "an incident resolves late": Mutation(f"{_NOTIFY}.incidents.RESOLVE_S", 600, "is still open"),
     "a restart forgets the incidents": Mutation(
-        f"{_NOTIFY}.notifier._record", mock.AsyncMock(return_value=True), "paged again"
+        f"{_NOTIFY}.notifier._try_store", mock.AsyncMock(return_value=True), "paged again"
     ),
 }
 
